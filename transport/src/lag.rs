@@ -47,7 +47,7 @@ impl Lag {
 /// The lag of the runtime's timers.
 #[cfg(feature = "connections")]
 pub(crate) mod timers {
-    use super::{Duration, Instant};
+    use super::Duration;
 
     /// The sampling interval. It is shorter than a pause from CPU throttling, so that each pause
     /// delays a tick.
@@ -55,15 +55,4 @@ pub(crate) mod timers {
     /// The delay above which a tick counts as late. A machine with idle time stays well below this,
     /// and a quota of half a core reaches it.
     pub(crate) const LATE: Duration = Duration::from_millis(40);
-
-    /// Waits for a tick that is not late. Until then, input may be waiting unread.
-    pub(crate) async fn until_punctual() {
-        loop {
-            let due = Instant::now() + TICK;
-            tokio::time::sleep_until(due).await;
-            if due.elapsed() <= LATE {
-                return;
-            }
-        }
-    }
 }

@@ -5,20 +5,21 @@
 //! | to a dial | the peer completes the handshake, rejects it, or is busy | a connection that is accepted and then closed, as by a proxy |
 //! | on a connection | the peer acknowledges something new | other traffic, which may flow in one direction only |
 
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::sync::Notify;
 
 use crate::UnreachableReason::Busy;
+use crate::connections::link::Since;
 use crate::connections::part::Carrier;
 use crate::connections::protocol::ConnectError;
 
 /// What a dial has received from the remote end so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Progress {
     /// Nothing suggests that a node is there.
+    #[default]
     Unanswered,
-    /// Something responded at this time. The result will show whether it was the peer.
-    Handshaking(Instant),
+    /// Something has responded. The result will show whether it was the peer.
+    Handshaking,
     /// Something accepted the connection, and then closed it.
     Dropped,
     /// The peer completed the handshake, rejected it, or reported that it is busy.
@@ -37,31 +38,25 @@ impl Progress {
             _ => Self::Answered,
         }
     }
+
+    /// Returns whether the peer has not answered, and no handshake is in progress.
+    pub(crate) fn is_silent(self) -> bool {
+        matches!(self, Self::Unanswered | Self::Dropped)
+    }
 }
 
-/// The shared state of the dials to one address over one [`Carrier`], such as QUIC or TCP.
+/// What a protocol reports while it dials one address over one [`Carrier`], such as QUIC or TCP.
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(crate) carrier: Carrier,
     /// Notified when the port is reported as closed.
     pub(crate) refused: Notify,
-    pub(crate) progress: watch::Sender<Progress>,
+    /// Holds from the first response until the dial ends.
+    pub(crate) handshake: Since,
 }
 
 impl Lane {
     pub(crate) fn new(carrier: Carrier) -> Self {
-        Self { carrier, refused: Notify::new(), progress: watch::Sender::new(Progress::Unanswered) }
-    }
-
-    /// Returns whether the peer has not answered, and no handshake is in progress.
-    pub(crate) fn is_silent(&self) -> bool {
-        matches!(*self.progress.borrow(), Progress::Unanswered | Progress::Dropped)
-    }
-
-    /// Waits for any running handshake to finish, and returns whether the peer has answered.
-    pub(crate) async fn has_answered(&self) -> bool {
-        let mut progress = self.progress.subscribe();
-        let ended = progress.wait_for(|progress| !matches!(progress, Progress::Handshaking(_)));
-        ended.await.is_ok_and(|progress| *progress == Progress::Answered)
+        Self { carrier, refused: Notify::new(), handshake: Since::default() }
     }
 }

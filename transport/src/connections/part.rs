@@ -8,7 +8,7 @@
 //! access to its own type.
 
 use std::net::SocketAddr;
-use std::ops::Deref;
+use std::ops::{Deref, Index, IndexMut};
 
 use crate::connections::link::Link;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
@@ -21,6 +21,42 @@ pub enum Carrier {
     Preferred,
     /// The one to use otherwise.
     Fallback,
+}
+
+impl Carrier {
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Preferred => Self::Fallback,
+            Self::Fallback => Self::Preferred,
+        }
+    }
+}
+
+/// One value for each carrier.
+#[derive(Debug, Default)]
+pub(crate) struct ByCarrier<T> {
+    pub(crate) preferred: T,
+    pub(crate) fallback: T,
+}
+
+impl<T> Index<Carrier> for ByCarrier<T> {
+    type Output = T;
+
+    fn index(&self, carrier: Carrier) -> &T {
+        match carrier {
+            Carrier::Preferred => &self.preferred,
+            Carrier::Fallback => &self.fallback,
+        }
+    }
+}
+
+impl<T> IndexMut<Carrier> for ByCarrier<T> {
+    fn index_mut(&mut self, carrier: Carrier) -> &mut T {
+        match carrier {
+            Carrier::Preferred => &mut self.preferred,
+            Carrier::Fallback => &mut self.fallback,
+        }
+    }
 }
 
 /// What a hub asks a protocol with a fallback to log, in that protocol's terms.

@@ -9,6 +9,8 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::connections::tasks::if_any;
+
 /// The delay between two addresses, as recommended in RFC 8305, section 8. A much shorter one would
 /// start needless handshakes, and a much longer one would let a broken address hold up the dial.
 pub(crate) const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -37,17 +39,11 @@ where
             attempts.spawn(async move { (addr, attempt.await) });
         }
 
-        let hurried = async {
-            match hurry {
-                Some(hurry) => hurry.notified().await,
-                None => std::future::pending().await,
-            }
-        };
         let ended = tokio::select! {
             biased;
             ended = attempts.join_next() => ended?,
             () = sleep(ATTEMPT_DELAY), if !left.is_empty() => continue,
-            () = hurried, if !left.is_empty() => continue,
+            () = if_any(hurry.map(Notify::notified)), if !left.is_empty() => continue,
         };
 
         match ended {

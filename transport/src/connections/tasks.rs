@@ -57,3 +57,11 @@ pub(crate) async fn log_panic<F: Future + Unpin>(future: F) -> Option<F::Output>
     let log = |panic: &String| tracing::error!(panic, "a task of the transport panicked");
     catch_panic(future).await.inspect_err(log).ok()
 }
+
+/// Awaits an optional branch of a `select!`. Without a future, it never finishes.
+pub(crate) async fn if_any<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,30 +1,36 @@
-//! Dials one address over both *carriers*: the preferred protocol and its fallback.
+//! Decides when to dial the fallback at one address, and when the whole dial has failed.
 //!
-//! The preferred carrier gets a head start, and the first connection wins. Each carrier records its
-//! progress in a [`Lane`]. A *refusal* is a report that a port is closed, which the node treats as
-//! evidence of a crash.
+//! The preferred carrier is dialled once, from the start. The fallback goes through these stages:
 //!
-//! To the rest of the hub this looks like a single dial: it has one result, one backoff, and is
-//! refused only if the peer's process is probably gone.
+//! ```text
+//! HeadStart ──► CheckingLag ──► Extended
+//!     └──────────────┴─────────────┴──► Dialling ──► Failed
+//!                                         ▲   │        ▲
+//!                                         └ Paused ────┘
+//! ```
+//!
+//! A refusal or a failure of the preferred carrier ends the first three stages immediately. The race
+//! is over when either carrier connects, when both have failed, or when the preferred carrier's
+//! error is [final](is_final) and the fallback has no response. Any refusal that is still
+//! [held](super::refusals) is then dropped.
+//!
+//! This is a state machine without I/O. [`race_task`](super::race_task) supplies its events and
+//! performs its actions. A connection is no event, because the task simply returns the first one.
 
-use std::convert::Infallible;
-use std::future::pending;
-use std::net::SocketAddr;
-use std::pin::pin;
-use std::sync::Arc;
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use crate::UnreachableReason::{Busy, Rejected, TimedOut};
-use crate::connections::answer::{Lane, Progress};
-use crate::connections::dial::{Owner, attempt};
+use crate::connections::ConnectError;
+use crate::connections::answer::Progress;
 use crate::connections::fallback::peers::LONGEST_HEAD_START;
-use crate::connections::part::Carrier;
-use crate::connections::race::ATTEMPT_DELAY;
-use crate::connections::{ConnectError, Established, Hub, Link, Protocol, Wire as _, lock};
-use crate::lag::timers;
+use crate::connections::fallback::refusals::{Refusal, Refusals};
+use crate::connections::part::{ByCarrier, Carrier};
+use crate::lag::timers::{LATE, TICK};
 
 /// The pause before a refused fallback is dialled again; it doubles each time. The preferred
 /// carrier retransmits on the same schedule, so the refusals of a closed address come in pairs.
@@ -35,211 +41,241 @@ const FIRST_REDIAL: Duration = Duration::from_millis(300);
 /// middlebox.
 const BUSY_ANSWERS_PER_FALLBACK: u32 = 3;
 
-pub(super) type Dialled<P> = Result<Established<P>, ConnectError>;
-
-/// The two dials of one address.
-pub(super) struct CarrierRace<P: Protocol> {
-    hub: Arc<Hub<P>>,
-    addr: SocketAddr,
-    owner: Owner,
-    /// The unresponsive connection to this address, during a failover. Its carrier is not dialled
-    /// again.
-    silent: Option<Arc<Link<P::Wire>>>,
-    begun: Instant,
-    preferred: Arc<Lane>,
-    fallback: Arc<Lane>,
-    /// Notified to start the fallback's dial early.
-    end_head_start: Notify,
-    /// Notified to stop redialling the fallback.
-    preferred_failed: Notify,
+/// Why the address is dialled.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Purpose {
+    /// An ordinary dial, in which the preferred carrier is dialled alone at first.
+    Connect { head_start: Duration },
+    /// A connection to this address has stopped answering, so its head start is already over.
+    Failover { round_trip: Duration },
 }
 
-impl<P: Protocol> CarrierRace<P> {
-    pub(super) fn new(
-        hub: Arc<Hub<P>>,
-        addr: SocketAddr,
-        owner: Owner,
-        silent: Option<Arc<Link<P::Wire>>>,
-    ) -> Self {
+#[derive(Debug)]
+pub(super) enum Event {
+    /// The preferred carrier's port is reported as closed. The report may be forged, so its dial
+    /// continues. A closed port of the fallback fails its dial instead.
+    PreferredRefused,
+    /// A dial has failed or timed out.
+    Failed(Carrier, ConnectError),
+    /// [`CarrierRace::stage_deadline`] has passed.
+    StageTimeout,
+    /// [`CarrierRace::refusal_deadline`] has passed.
+    RefusalTimeout,
+}
+
+#[derive(Debug)]
+pub(super) enum Action {
+    DialFallback,
+    Report(Refusal),
+    /// Ends the race, and cancels any dial that is still running.
+    Fail(ConnectError),
+}
+
+/// The "busy" responses to earlier dials of the address.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct BusyHistory {
+    /// Whether the latest dial got one.
+    pub(super) was_busy: bool,
+    /// Their number since the last successful dial.
+    pub(super) times_busy: u32,
+}
+
+/// What the fallback is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It waits while the preferred carrier is dialled alone.
+    HeadStart {
+        until: Instant,
+    },
+    /// It waits for a tick that is not late. Until then, this node is overloaded, and a response
+    /// may be waiting unread.
+    CheckingLag {
+        tick: Instant,
+    },
+    /// It waits for the longest head start, because the peer seems reachable but overloaded. A
+    /// second dial would add to that load.
+    Extended,
+    Dialling,
+    /// Its dial was refused or reset, and is repeated while the preferred carrier keeps trying.
+    /// Otherwise a peer's start or crash would be detected only after that carrier's timeout.
+    Paused {
+        since: Instant,
+    },
+    Failed,
+}
+
+/// The state of the dials to one address.
+#[derive(Debug)]
+pub(super) struct CarrierRace {
+    purpose: Purpose,
+    begun: Instant,
+    stage: Stage,
+    /// The length of the current or the next [`Stage::Paused`].
+    pause: Duration,
+    progress: ByCarrier<Progress>,
+    /// Set once the preferred carrier has failed.
+    preferred_error: Option<ConnectError>,
+    /// The error of the fallback's latest failed dial.
+    fallback_error: Option<ConnectError>,
+    refusals: Refusals,
+}
+
+impl CarrierRace {
+    pub(super) fn new(purpose: Purpose, now: Instant) -> Self {
+        let (stage, round_trip) = match purpose {
+            Purpose::Connect { head_start } => (Stage::HeadStart { until: now + head_start }, None),
+            Purpose::Failover { round_trip } => {
+                (Stage::CheckingLag { tick: now + TICK }, Some(round_trip))
+            }
+        };
+
         Self {
-            hub,
-            addr,
-            owner,
-            silent,
-            begun: Instant::now(),
-            preferred: Arc::new(Lane::new(Carrier::Preferred)),
-            fallback: Arc::new(Lane::new(Carrier::Fallback)),
-            end_head_start: Notify::new(),
-            preferred_failed: Notify::new(),
+            purpose,
+            begun: now,
+            stage,
+            pause: FIRST_REDIAL,
+            progress: ByCarrier::default(),
+            preferred_error: None,
+            fallback_error: None,
+            refusals: Refusals::new(round_trip, now),
         }
     }
 
-    /// Races the preferred carrier's `dial` against the fallback, and cancels the loser.
-    pub(super) async fn run(self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
-        // The refusal that triggered a failover arrived before this race existed.
-        if let Some(link) = &self.silent
-            && link.unanswered.start().is_some_and(|since| link.failover.is_refused_since(since))
-        {
-            self.preferred.refused.notify_one();
-        }
+    /// Records that a running dial has had its first response. This alone causes no action.
+    pub(super) fn note_response(&mut self, carrier: Carrier) {
+        self.progress[carrier] = Progress::Handshaking;
+    }
 
-        tokio::select! {
-            biased;
-            never = self.pass_on_refusals() => match never {},
-            dialled = self.race(dial) => dialled,
+    /// Returns when [`Event::StageTimeout`] is due.
+    pub(super) fn stage_deadline(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::HeadStart { until } => Some(until.min(self.head_start_limit())),
+            Stage::CheckingLag { tick } => Some(tick.min(self.head_start_limit())),
+            Stage::Extended => Some(self.head_start_limit()),
+            // No dial follows this pause. It only gives a held refusal the time to be reported.
+            Stage::Paused { since } if self.preferred_error.is_some() => Some(since + FIRST_REDIAL),
+            Stage::Paused { since } => Some(since + self.pause),
+            Stage::Dialling | Stage::Failed => None,
         }
     }
 
-    async fn race(&self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
-        let mut preferred = pin!(self.attempt(&self.preferred, dial));
-        let mut fallback = pin!(self.dial_fallback());
+    /// Returns when [`Event::RefusalTimeout`] is due.
+    pub(super) fn refusal_deadline(&self) -> Option<Instant> {
+        self.refusals.deadline()
+    }
 
-        tokio::select! {
-            biased;
-            dialled = &mut preferred => match dialled {
-                // Keep a handshake on which the peer may already have spent CPU time.
-                Err(error) if !self.fallback.is_silent() || !self.is_final(&error) => {
-                    self.end_head_start.notify_one();
-                    self.preferred_failed.notify_one();
-                    fallback.await.map_err(|other| more_telling(error, other))
+    /// Applies an event, and returns what to do.
+    pub(super) fn handle(&mut self, event: Event, busy: BusyHistory, now: Instant) -> Vec<Action> {
+        let was_dialling = self.stage == Stage::Dialling;
+        match event {
+            Event::PreferredRefused => {
+                self.refusals.add(Carrier::Preferred);
+                self.end_head_start();
+            }
+            Event::Failed(Carrier::Preferred, error) => {
+                if is_final(&error, busy) && self.may_cancel_fallback() {
+                    return vec![Action::Fail(error)];
                 }
-                dialled => dialled,
-            },
-            dialled = &mut fallback => match dialled {
-                Ok(established) => Ok(established),
-                Err(other) => preferred.await.map_err(|error| more_telling(error, other)),
-            },
-        }
-    }
-
-    /// Returns whether an error of the preferred carrier shows that the fallback would do no
-    /// better.
-    fn is_final(&self, error: &ConnectError) -> bool {
-        match error {
-            ConnectError::Unreachable(Busy) => {
-                let answers = self.hub.connections().backoffs.times_busy(self.addr);
-                answers % BUSY_ANSWERS_PER_FALLBACK != BUSY_ANSWERS_PER_FALLBACK - 1
+                self.preferred_failed(error, now);
             }
-            #[cfg(feature = "tls")]
-            ConnectError::Identity(chitchat_tls::IdentityError::WrongNode { .. }) => true,
-            _ => false,
+            Event::Failed(Carrier::Fallback, error) => self.fallback_failed(error, now),
+            Event::StageTimeout => self.next_stage(busy, now),
+            Event::RefusalTimeout => {}
+        }
+
+        if let Some(error) = self.take_error_if_both_failed() {
+            return vec![Action::Fail(error)];
+        }
+
+        let reports = self.refusals.release(&self.progress, now);
+        let mut actions: Vec<_> = reports.into_iter().map(Action::Report).collect();
+        if self.stage == Stage::Dialling && !was_dialling {
+            actions.push(Action::DialFallback);
+        }
+        actions
+    }
+
+    fn preferred_failed(&mut self, error: ConnectError, now: Instant) {
+        self.progress[Carrier::Preferred] = Progress::after(&error);
+        self.preferred_error = Some(error);
+
+        match self.stage {
+            Stage::Paused { since } if now >= since + FIRST_REDIAL => self.stage = Stage::Failed,
+            _ => self.end_head_start(),
         }
     }
 
-    /// Dials the fallback once the head start is over.
-    ///
-    /// A dial that is refused or reset is repeated for as long as the preferred carrier keeps
-    /// trying. Otherwise a peer's start or crash would be detected only after that carrier's
-    /// timeout.
-    async fn dial_fallback(&self) -> Dialled<P> {
-        tokio::select! {
-            _ = timeout(LONGEST_HEAD_START, self.head_start()) => {}
-            () = self.end_head_start.notified() => {}
+    fn fallback_failed(&mut self, error: ConnectError, now: Instant) {
+        let is_refused = matches!(error, ConnectError::Unreachable(Rejected));
+        let is_reset = matches!(error, ConnectError::Gone);
+        if is_refused {
+            self.refusals.add(Carrier::Fallback);
         }
 
-        let mut pause = FIRST_REDIAL;
-        loop {
-            let expected = self.owner.node_id().cloned();
-            let dial = P::dial_fallback(Arc::clone(&self.hub), self.addr, expected);
-            let dialled = self.attempt(&self.fallback, Box::pin(dial)).await;
-            match dialled {
-                Err(ConnectError::Unreachable(Rejected)) => self.fallback.refused.notify_one(),
-                Err(ConnectError::Gone) => {}
-                _ => return dialled,
+        self.stage =
+            if is_refused || is_reset { Stage::Paused { since: now } } else { Stage::Failed };
+        self.progress[Carrier::Fallback] = Progress::after(&error);
+        self.fallback_error = Some(error);
+    }
+
+    /// Leaves the stage whose deadline has passed.
+    fn next_stage(&mut self, busy: BusyHistory, now: Instant) {
+        let is_at_limit = now >= self.head_start_limit();
+        let seems_reachable = busy.was_busy || !self.progress[Carrier::Preferred].is_silent();
+        let may_extend = seems_reachable && matches!(self.purpose, Purpose::Connect { .. });
+
+        self.stage = match self.stage {
+            Stage::HeadStart { .. } | Stage::CheckingLag { .. } if is_at_limit => Stage::Dialling,
+            Stage::HeadStart { .. } => Stage::CheckingLag { tick: now + TICK },
+            Stage::CheckingLag { tick } if now > tick + LATE => {
+                Stage::CheckingLag { tick: now + TICK }
             }
-
-            // This part of the pause is never cut short, so that the refusal can be passed on.
-            sleep(FIRST_REDIAL).await;
-            if timeout(pause - FIRST_REDIAL, self.preferred_failed.notified()).await.is_ok() {
-                return dialled;
+            Stage::CheckingLag { .. } if may_extend => Stage::Extended,
+            Stage::CheckingLag { .. } | Stage::Extended => Stage::Dialling,
+            Stage::Paused { .. } if self.preferred_error.is_some() => Stage::Failed,
+            Stage::Paused { .. } => {
+                self.pause *= 2;
+                Stage::Dialling
             }
-            pause *= 2;
+            Stage::Dialling | Stage::Failed => self.stage,
+        };
+    }
+
+    fn end_head_start(&mut self) {
+        if let Stage::HeadStart { .. } | Stage::CheckingLag { .. } | Stage::Extended = self.stage {
+            self.stage = Stage::Dialling;
         }
     }
 
-    /// Waits while the preferred carrier is dialled alone. This may never finish, so the caller
-    /// must apply a timeout.
-    ///
-    /// Overload at either end must not be mistaken for a blocked carrier, because a second dial
-    /// would add to it.
-    async fn head_start(&self) {
-        let is_failover = self.silent.is_some();
-        if !is_failover {
-            let head_start = lock(&self.hub.fallback).head_start(self.owner.node_id());
-            sleep(head_start).await;
-        }
-
-        timers::until_punctual().await;
-        let was_busy = self.hub.connections().backoffs.was_busy(self.addr);
-        if !is_failover && (was_busy || !self.preferred.is_silent()) {
-            pending().await
-        }
+    fn head_start_limit(&self) -> Instant {
+        self.begun + LONGEST_HEAD_START
     }
 
-    /// Runs the dial of one carrier, and records its outcome and duration.
-    async fn attempt(
-        &self,
-        lane: &Arc<Lane>,
-        dial: impl Future<Output = Dialled<P>> + Unpin,
-    ) -> Dialled<P> {
-        // The carrier of the silent connection only collects refusals until the attempt times out.
-        let is_connected = self.silent.iter().any(|link| link.wire.__carrier() == lane.carrier);
-        let dial = pin!(async { if is_connected { pending().await } else { dial.await } });
-        let dialled = attempt(&self.hub, self.addr, Owner::Lane(Arc::clone(lane)), dial).await;
-
-        let outcome = dialled.as_ref().map_or_else(Progress::after, |_| Progress::Answered);
-        let previous = lane.progress.send_replace(outcome);
-
-        let established = dialled?;
-        if lane.carrier == Carrier::Preferred {
-            lock(&self.hub.fallback).preferred_took(self.begun.elapsed());
-        } else if let Progress::Handshaking(since) = previous {
-            lock(&self.hub.fallback).fallback_took(established.node.node_id(), since.elapsed());
-        }
-        Ok(established)
+    /// A running handshake is kept, because the peer may already have spent CPU time on it.
+    fn may_cancel_fallback(&self) -> bool {
+        self.stage != Stage::Failed && self.progress[Carrier::Fallback].is_silent()
     }
 
-    /// Reports the refusals that suggest a crash to the hub.
-    ///
-    /// One closed port is not a crash: the peer may run a single transport, or a firewall may
-    /// reject one. A refusal counts if the other carrier refuses too, or if it comes from the
-    /// carrier in use, and the peer does not answer over the other.
-    async fn pass_on_refusals(&self) -> Infallible {
-        let mut round_trip = self.silent.as_ref().map(|link| link.response_time());
-        loop {
-            let (refused, other, grace_period) = tokio::select! {
-                biased;
-                () = self.preferred.refused.notified() => {
-                    self.end_head_start.notify_one();
-                    // The fallback may only be starting now.
-                    let round_trip = *round_trip.get_or_insert_with(|| self.begun.elapsed());
-                    (&self.preferred, &self.fallback, ATTEMPT_DELAY + round_trip)
-                }
-                () = self.fallback.refused.notified() => {
-                    (&self.fallback, &self.preferred, ATTEMPT_DELAY)
-                }
-            };
-
-            let mut progress = other.progress.subscribe();
-            let both_refused = tokio::select! {
-                biased;
-                refusal = timeout(grace_period, other.refused.notified()) => refusal.is_ok(),
-                _ = progress.wait_for(|progress| *progress == Progress::Dropped) => false,
-            };
-
-            let suggests_crash =
-                both_refused || (!other.has_answered().await && self.is_in_use(refused.carrier));
-            if suggests_crash {
-                self.hub.dial_refused(self.addr, &self.owner);
-            }
+    fn take_error_if_both_failed(&mut self) -> Option<ConnectError> {
+        if self.stage != Stage::Failed {
+            return None;
         }
-    }
 
-    /// Returns whether the dialled node is expected to answer over `carrier`.
-    fn is_in_use(&self, carrier: Carrier) -> bool {
-        self.owner.node_id().is_some_and(|node_id| {
-            lock(&self.hub.fallback).is_in_use(node_id, carrier, Instant::now())
-        })
+        let preferred = self.preferred_error.take()?;
+        let fallback = self.fallback_error.take()?;
+        Some(more_telling(preferred, fallback))
+    }
+}
+
+/// Returns whether an error of the preferred carrier shows that the fallback would do no better.
+fn is_final(error: &ConnectError, busy: BusyHistory) -> bool {
+    match error {
+        ConnectError::Unreachable(Busy) => {
+            busy.times_busy % BUSY_ANSWERS_PER_FALLBACK != BUSY_ANSWERS_PER_FALLBACK - 1
+        }
+        #[cfg(feature = "tls")]
+        ConnectError::Identity(chitchat_tls::IdentityError::WrongNode { .. }) => true,
+        _ => false,
     }
 }
 
