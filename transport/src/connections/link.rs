@@ -232,7 +232,7 @@ impl<W: Wire> Link<W> {
     /// The usual wait alone can be far below the round-trip time: while several messages are in
     /// flight, the answer to an earlier one ends the wait for the latest.
     pub(crate) fn response_time(&self) -> Duration {
-        let usual_wait = self.failover.usual_wait();
+        let usual_wait = self.failover.monitor().usual_wait();
         usual_wait.max(self.wire.__round_trip())
     }
 
@@ -242,7 +242,7 @@ impl<W: Wire> Link<W> {
     /// without acknowledgements should then send a ping, whose answer prevents a needless dial.
     #[must_use]
     pub fn is_overdue(&self) -> bool {
-        self.failover.is_overdue() && self.unanswered.holds()
+        self.unanswered.holds() && self.failover.monitor().is_probing()
     }
 
     /// Returns whether the peer has been silent, or has not read, for too long.

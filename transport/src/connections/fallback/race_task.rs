@@ -45,7 +45,8 @@ impl<P: Protocol> RaceTask<P> {
 
         // The refusal that triggered a failover arrived before this race existed.
         if let Some(link) = &silent
-            && link.unanswered.start().is_some_and(|since| link.failover.is_refused_since(since))
+            && let Some(since) = link.unanswered.start()
+            && link.failover.monitor().is_refused_since(since)
         {
             lanes.preferred.refused.notify_one();
         }
