@@ -107,6 +107,21 @@ impl Backoffs {
         self.back_off((addr, absent.cloned()), cause, now);
     }
 
+    /// Records that no node has answered at `addr`.
+    pub(crate) fn unreachable(&mut self, addr: SocketAddr, now: Instant) {
+        self.back_off((addr, None), Cause::Unreachable, now);
+    }
+
+    /// Records that this node and the peer at `addr` do not accept each other.
+    pub(crate) fn rejected(&mut self, addr: SocketAddr, now: Instant) {
+        self.back_off((addr, None), Cause::Rejected, now);
+    }
+
+    /// Like [`rejected`](Self::rejected), but delays only the dials to `node`.
+    pub(crate) fn rejected_by(&mut self, addr: SocketAddr, node: &Arc<str>, now: Instant) {
+        self.back_off((addr, Some(Arc::clone(node))), Cause::Rejected, now);
+    }
+
     /// Records that the peer at `addr` is too busy for a handshake.
     pub(crate) fn busy(&mut self, addr: SocketAddr, now: Instant) {
         self.back_off((addr, None), Cause::Busy, now);

@@ -18,14 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::connections::code::CloseCode;
 use crate::connections::fallback;
-use crate::connections::hub::{Direction, Hub};
+use crate::connections::hub::Hub;
 use crate::connections::link::{Link, PlannedClose};
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
+use crate::connections::table::NextDial;
 use crate::connections::tasks::log_panic;
 use crate::connections::waiting::Peer;
 use crate::{Report, UnreachableReason};
@@ -41,11 +42,11 @@ const EXPLORE_FOR: Duration = Duration::from_secs(10);
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
 pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
-    let Some(addrs) = hub.addrs_to_dial(&peer).await else { return };
+    let Some(addrs) = addrs_to_dial(&hub, &peer).await else { return };
 
     let begun = Instant::now();
     let Some(established) = connect(&hub, addrs, peer.node_id()).await else {
-        return hub.give_up(&peer);
+        return give_up(&hub, &peer);
     };
     hub.add_link(established, Some(&peer), begun.elapsed());
 }
@@ -53,7 +54,7 @@ pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
 /// Dials an address again, in case a load balancer picks another node this time.
 pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     let peer = Peer::Addr(addr);
-    if hub.addrs_to_dial(&peer).await.is_none() {
+    if addrs_to_dial(&hub, &peer).await.is_none() {
         return;
     }
 
@@ -63,7 +64,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
         Ok(established) => established,
         Err(error) => {
             record_failure(&hub, addr, None, error);
-            return hub.give_up(&peer);
+            return give_up(&hub, &peer);
         }
     };
 
@@ -75,6 +76,30 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
         let deadline = Instant::now() + EXPLORE_FOR;
         link.plan_close(PlannedClose { code: CloseCode::Normal, by_us: false, deadline });
     }
+}
+
+/// Waits for a peer's backoff to expire, and returns the addresses to dial.
+///
+/// Returns `None` if no messages are waiting for the peer any more.
+async fn addrs_to_dial<P: Protocol>(hub: &Hub<P>, peer: &Peer) -> Option<Vec<SocketAddr>> {
+    loop {
+        // Do not hold the lock while waiting.
+        let next = hub.connections().next_dial(peer, Instant::now());
+        match next? {
+            NextDial::At(at) => sleep_until(at).await,
+            NextDial::Now(addrs) => return Some(addrs),
+            NextDial::GiveUp => {
+                give_up(hub, peer);
+                return None;
+            }
+        }
+    }
+}
+
+/// Drops the messages for a peer that could not be reached. Gossip will send newer ones.
+fn give_up<P: Protocol>(hub: &Hub<P>, peer: &Peer) {
+    let dropped = hub.connections().give_up(peer);
+    hub.sink.counters.dropped_sending.add(dropped as u64);
 }
 
 /// Connects to the peer at the first of its addresses that works.
@@ -97,7 +122,7 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
     silent: Option<&Arc<Link<P::Wire>>>,
 ) -> Option<Established<P>> {
     let addrs = hub.connections().order.sort(addrs, expected);
-    let had_choice = addrs.len() > 1;
+    let addr_count = addrs.len();
     let node_dial =
         expected.cloned().map(|node_id| Arc::new(NodeDial { node_id, hurry: Notify::new() }));
     // Notifying `hurry` starts the dial of the next address without the usual delay.
@@ -120,7 +145,7 @@ pub(crate) async fn connect_avoiding<P: Protocol>(
     let established = race(addrs, hurry, dial_at, on_failure).await?;
 
     if let Some(addr) = established.dialled {
-        hub.connections().order.reached(addr, expected, had_choice);
+        hub.connections().order.reached(addr, expected, addr_count);
     }
     Some(established)
 }
@@ -154,9 +179,8 @@ fn record_failure<P: Protocol>(
     tracing::debug!(%addr, ?expected, ?error, "{}: not reached", P::NAME);
 
     let sink = &hub.sink;
-    let back_off = || hub.connections().backoffs.failed(addr, None, false, Instant::now());
-    let back_off_as_rejected =
-        || hub.connections().backoffs.failed(addr, None, true, Instant::now());
+    let back_off = || hub.connections().backoffs.unreachable(addr, Instant::now());
+    let back_off_as_rejected = || hub.connections().backoffs.rejected(addr, Instant::now());
     let unreachable = |reason| {
         sink.counters.failure("unreachable");
         sink.unreachable(addr, expected.cloned(), reason);
@@ -186,7 +210,8 @@ fn record_failure<P: Protocol>(
             unreachable(UnreachableReason::Other("what answers is not a node".into()));
         }
         ConnectError::RejectedByPeer(reason) => {
-            hub.rejected(addr, Direction::Outgoing, expected, reason)
+            back_off_as_rejected();
+            sink.rejected(addr, expected.cloned(), reason);
         }
         #[cfg(feature = "tls")]
         ConnectError::Identity(error @ chitchat_tls::IdentityError::WrongNode { .. }) => {

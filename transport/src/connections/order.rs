@@ -50,8 +50,8 @@ impl DialOrder {
 
     /// Records a successful dial to `addr`.
     ///
-    /// `node` is the expected node, if any, and `had_choice` is whether it had several addresses.
-    pub(crate) fn reached(&mut self, addr: SocketAddr, node: Option<&Arc<str>>, had_choice: bool) {
+    /// `node` is the expected node, if any, and `addr_count` the number of its addresses.
+    pub(crate) fn reached(&mut self, addr: SocketAddr, node: Option<&Arc<str>>, addr_count: usize) {
         // Except for the first seed, a dial without a node id does not change the preferred family.
         // It may only be testing a family that few peers have.
         if node.is_some() || self.latest.is_none() {
@@ -59,7 +59,7 @@ impl DialOrder {
         }
 
         if let Some(node) = node
-            && (had_choice || self.by_node.contains(node))
+            && (addr_count > 1 || self.by_node.contains(node))
         {
             self.by_node.put(Arc::clone(node), addr);
         }
@@ -84,8 +84,8 @@ mod tests {
     fn the_address_and_the_family_that_have_worked_come_first() {
         let [a, b, six, c] = addrs();
         let (mut order, node) = (DialOrder::default(), Arc::from("node"));
-        order.reached(b, Some(&node), true);
-        order.reached(six, None, false);
+        order.reached(b, Some(&node), 4);
+        order.reached(six, None, 1);
         assert_eq!(order.sort(addrs().into(), Some(&node)), [b, a, six, c]);
         assert_eq!(order.sort(addrs().into(), Some(&"other".into())), [a, six, b, c]);
     }

@@ -1,37 +1,21 @@
-//! Implements [`TransportSender`] on top of a [`Hub`], including the graceful shutdown.
+//! Implements [`TransportSender`] on top of a [`Hub`].
 //!
-//! The hub holds the transport's connections and tasks. A shutdown sends the queued messages,
-//! notifies the peers, aborts the tasks, and waits for the sockets to close. Each wait has a
-//! timeout. Dropping the sender closes the transport without waiting.
+//! The hub holds the transport's connections and tasks. Dropping the sender closes the transport
+//! without waiting.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_notary::Notary;
-use tokio::time::{sleep, timeout};
 
-use crate::connections::code::CloseCode;
 use crate::connections::config::ConnectionConfig;
 use crate::connections::hub::Hub;
 use crate::connections::janitor;
 use crate::connections::protocol::Protocol;
 use crate::{Destination, OpenError, SendError, TransportSender, TransportStats};
-
-/// How long to send queued messages when the transport closes. A working connection needs far less,
-/// but a message for an unreachable peer holds up the shutdown for all of this time.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for peers to receive the close code, which takes one round trip. It covers
-/// ordinary links but not the slowest, because one unreachable peer holds up the shutdown for all
-/// of this time.
-const GOODBYE_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long to wait for the runtime to close the sockets. Their tasks are already aborted, so this
-/// only keeps `close` from hanging. It is generous, because the ports may still be bound if it
-/// expires.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sending half of a transport with connections.
 #[derive(Debug)]
@@ -108,7 +92,7 @@ impl TransportSender for ConnectionSender {
 
 impl Drop for ConnectionSender {
     fn drop(&mut self) {
-        self.hub.abandon();
+        self.hub.close_now();
     }
 }
 
@@ -121,7 +105,7 @@ trait AnyHub: Debug + Send + Sync {
     fn stats(&self) -> TransportStats;
     fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
     /// Closes without waiting for anything.
-    fn abandon(&self);
+    fn close_now(&self);
 }
 
 impl<P: Protocol> AnyHub for Hub<P> {
@@ -142,30 +126,10 @@ impl<P: Protocol> AnyHub for Hub<P> {
     }
 
     fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(async {
-            let needs_closing = self.flush(FLUSH_TIMEOUT).await;
-            if needs_closing {
-                self.end(CloseCode::ShuttingDown);
-                let closed = self.protocol.close(CloseCode::ShuttingDown);
-                let notified = async {
-                    while !self.connections().is_empty() {
-                        sleep(Duration::from_millis(2)).await;
-                    }
-                    closed.await;
-                };
-                // Give up on peers that are unreachable.
-                let _ = timeout(GOODBYE_TIMEOUT, notified).await;
-
-                self.end_tasks();
-                self.protocol.abort();
-            }
-
-            // Returns immediately if the sockets are already closed.
-            let _ = timeout(RELEASE_TIMEOUT, self.sockets.all_closed()).await;
-        })
+        Box::pin(self.close_gracefully())
     }
 
-    fn abandon(&self) {
-        Hub::abandon(self);
+    fn close_now(&self) {
+        Hub::close_now(self);
     }
 }

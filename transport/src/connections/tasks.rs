@@ -35,7 +35,7 @@ impl Tasks {
         }
     }
 
-    /// Starts a task, unless the tasks have been [ended](Self::end).
+    /// Starts a task, unless the tasks have been [aborted](Self::abort).
     pub(crate) fn spawn(&self, task: Task) {
         if let Some(tasks) = lock(&self.running).as_mut() {
             // Remove finished tasks, so that they do not pile up.
@@ -45,7 +45,7 @@ impl Tasks {
     }
 
     /// Aborts all tasks, and prevents new ones from starting.
-    pub(crate) fn end(&self) {
+    pub(crate) fn abort(&self) {
         if let Some(mut tasks) = lock(&self.running).take() {
             tasks.abort_all();
         }

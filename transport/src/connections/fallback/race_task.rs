@@ -151,7 +151,7 @@ impl<P: Protocol> RaceTask<P> {
             }),
         };
         if suggests_crash {
-            self.hub.dial_refused(self.addr, &self.owner);
+            self.owner.report_refusal(&self.hub.sink, self.addr);
         }
     }
 }
