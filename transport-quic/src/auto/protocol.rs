@@ -57,8 +57,8 @@ impl Wire for AutoWire {
         }
     }
 
-    fn __is_multiplexed(&self) -> bool {
-        self.inner().__is_multiplexed()
+    fn is_multiplexed(&self) -> bool {
+        self.inner().is_multiplexed()
     }
 
     fn __round_trip(&self) -> Duration {

@@ -64,7 +64,7 @@ impl Wire for QuicWire {
             && self.connection.datagram_send_buffer_space() >= self.empty_buffer_space
     }
 
-    fn __is_multiplexed(&self) -> bool {
+    fn is_multiplexed(&self) -> bool {
         true
     }
 

@@ -225,11 +225,19 @@ pub trait Wire: Debug + Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// Returns whether small messages overtake bulk data that has left the queue. Not part of the
-    /// API.
+    /// Returns whether small messages overtake large ones that have left the queue.
+    ///
+    /// The default is `false`. Return `true` if each large message has its own stream, as with QUIC.
+    /// The node then pushes up to 128 KiB of a large write without waiting for the peer, instead of
+    /// 16 KiB. On a single byte stream, that would delay heartbeats.
+    fn is_multiplexed(&self) -> bool {
+        false
+    }
+
+    /// The former name of [`is_multiplexed`](Self::is_multiplexed). Not part of the API.
     #[doc(hidden)]
     fn __is_multiplexed(&self) -> bool {
-        false
+        self.is_multiplexed()
     }
 
     /// Starts closing the connection, and sends the peer the code and the reason. Called once.

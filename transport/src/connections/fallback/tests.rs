@@ -48,6 +48,10 @@ impl Wire for Carrier {
         *self
     }
 
+    fn is_multiplexed(&self) -> bool {
+        *self == Preferred
+    }
+
     fn close(&self, _: CloseCode, _: &str) {}
 }
 
@@ -384,4 +388,15 @@ async fn a_retry_uses_the_advertised_addresses_of_a_peer_behind_a_tcp_balancer()
 
     sleep(SECOND * 10).await;
     assert_eq!(harness.carriers(), [Preferred]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_says_whether_its_connection_is_multiplexed() {
+    for (port, is_multiplexed) in [(Open, true), (Silent, false)] {
+        let mut harness = Harness::new([port, Open]);
+        harness.hub.send(&Destination::addr(addr()), "request".into()).unwrap();
+        sleep(SECOND).await;
+        let Some(Inbound::Message(reply)) = harness.inbox.try_recv() else { panic!("no reply") };
+        assert_eq!(reply.__is_multiplexed, is_multiplexed);
+    }
 }
