@@ -391,3 +391,22 @@ async fn the_transport_closes_when_an_essential_task_panics() {
     harness.hub.spawn_essential(async { panic!("on purpose") });
     assert!(tokio::time::timeout(SECOND, harness.inbox.recv()).await.unwrap().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_from_before_an_answer_causes_no_later_failover() {
+    let harness = Harness::new();
+    harness.hub.admit(established("a", Some(addr(7))), None);
+    let link = harness.ask("a").await;
+    // The first refusal starts a dial, and the second arrives during it.
+    for _ in 0..2 {
+        harness.hub.refused(addr(7));
+        sleep(MOMENT).await;
+    }
+    harness.hub.deliver(&link, Bytes::from_static(b"reply"));
+    sleep(SECOND).await;
+
+    harness.place(8, "a", Duration::ZERO);
+    link.note_sent();
+    harness.ask("a").await;
+    assert_eq!(harness.hub.stats().connections_opened, 1);
+}

@@ -211,7 +211,11 @@ impl Monitor {
         let poll = Action::Wait(now + POLL_INTERVAL);
 
         let (phase, action) = match self.phase {
-            Idle | Starting if self.unanswered.is_empty() => (Idle, Some(Action::Stop)),
+            Idle | Starting if self.unanswered.is_empty() => {
+                // A refusal from before the peer's answer says nothing about the next request.
+                self.has_new_refusal = false;
+                (Idle, Some(Action::Stop))
+            }
             Idle | Starting => {
                 let step = self.step(now);
                 (FirstStep { step, until: now + step }, None)
