@@ -400,3 +400,58 @@ async fn a_message_says_whether_its_connection_is_multiplexed() {
         assert_eq!(reply.__is_multiplexed, is_multiplexed);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_connection_over_the_other_carrier_wins_whichever_end_has_dialled() {
+    // Otherwise the connection from "peer" would win, because its id is the smaller one.
+    let harness = Harness::new([Open, Open]);
+    harness.accept(Fallback, ROUND_TRIP);
+    sleep(SECOND).await;
+
+    let established = connect(&harness.hub, vec![addr()], None).await.unwrap();
+    harness.hub.admit(established, None);
+    assert_eq!(harness.hub.connections().of_node("peer").unwrap().wire, Preferred);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_on_an_idle_connection_makes_the_node_probe_its_peer() {
+    let mut harness = Harness::new([Open, Open]);
+    harness.ask(SECOND).await;
+    harness.hub.refused(addr());
+    assert!(matches!(harness.inbox.try_recv(), Some(Inbound::ConnectionLost { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stray_answer_over_the_preferred_carrier_does_not_undo_a_failover() {
+    let mut harness = Harness::new([Open, Open]);
+    harness.ask(SECOND).await;
+    let old = harness.hub.connections().of_node("peer").cloned().unwrap();
+    harness.set([Silent, Open]);
+    assert_eq!(harness.ask(SECOND / 2).await, Outcome::Reply);
+
+    harness.hub.deliver(&old, "late reply".into());
+    sleep(SECOND / 5).await;
+    assert_eq!(harness.hub.stats().peers_on_fallback, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_retry_is_not_reported() {
+    let mut harness = Harness::new([Closed, Open]);
+    assert_eq!(harness.ask(SECOND / 2).await, Outcome::Reply);
+    sleep(SECOND * 10).await;
+
+    assert!(harness.dials()[Preferred as usize] > 1);
+    let reported = harness.inbox.try_recv();
+    assert!(reported.is_none(), "{reported:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_of_an_unconnected_node_is_reported_if_other_peers_use_the_fallback() {
+    let mut harness = Harness::new([Silent, Open]);
+    harness.ask(SECOND).await;
+    harness.set([Silent, Closed]);
+
+    harness.hub.send(&Destination::node("other", [addr()]), "request".into()).unwrap();
+    sleep(SECOND).await;
+    assert!(matches!(harness.inbox.try_recv(), Some(Inbound::Refused { .. })));
+}

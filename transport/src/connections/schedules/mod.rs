@@ -76,19 +76,37 @@ fn hubs_with_one_carrier_pass_all_checks() {
     check_seeds(Carriers::PreferredOnly, 50);
 }
 
+/// Returns a schedule in which the preferred port of the second of two nodes changes after 10 s.
+///
+/// Only the first node can fail over, because its own fallback port is blocked.
+fn one_fault(port: Port, latency_millis: u64) -> Schedule {
+    let changes = [
+        Change::SetPorts(0, Carrier::Fallback, Port::Silent),
+        Change::SetPorts(1, Carrier::Preferred, port),
+    ];
+    Schedule {
+        carriers: Carriers::Both,
+        nodes: 2,
+        latencies: [Duration::from_millis(latency_millis); 2],
+        stagger: Duration::ZERO,
+        steps: changes.map(|change| Step { change, jitter: 0.5, pause: SECOND * 10 }).into(),
+    }
+}
+
 #[test]
 fn a_distant_peer_that_closes_one_port_is_not_reported() {
-    let changes = [Change::Repair(1), Change::SetPorts(1, Carrier::Preferred, Port::Closed)];
-    for latency in [200, 270, 400] {
-        let schedule = Schedule {
-            carriers: Carriers::Both,
-            nodes: 2,
-            latencies: [Duration::from_millis(latency); 2],
-            stagger: Duration::ZERO,
-            steps: changes.map(|change| Step { change, jitter: 0.5, pause: SECOND * 10 }).into(),
-        };
-        run(&schedule, None).0.unwrap();
+    for latency_millis in [200, 270, 400] {
+        run(&one_fault(Port::Closed, latency_millis), None).0.unwrap();
     }
+}
+
+#[test]
+fn messages_from_a_peer_that_receives_nothing_do_not_prevent_a_failover() {
+    let (verdict, trace) = run(&one_fault(Port::Silent, 40), None);
+    verdict.unwrap();
+
+    let dialled_at = trace.time_of("n0 -> n1 (IPv6, Fallback): dial begins");
+    assert!(dialled_at.is_some_and(|at| at < SECOND * 12), "{dialled_at:?}");
 }
 
 #[test]

@@ -14,6 +14,11 @@ impl Trace {
         self.0.push((time, event));
     }
 
+    /// Returns when `event` first happened.
+    pub(super) fn time_of(&self, event: &str) -> Option<Duration> {
+        self.0.iter().find(|(_, text)| text == event).map(|(time, _)| *time)
+    }
+
     /// Hashes the events. The order of simultaneous ones counts only through its consequences.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut events: Vec<_> = self.0.iter().collect();
