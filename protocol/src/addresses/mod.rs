@@ -38,7 +38,7 @@ pub(crate) use backoff::Backoff;
 use families::FamilyState;
 pub use families::FamilyStatus;
 pub use network::{HostAddr, Routes};
-use network::{HostNetwork, is_private};
+use network::{HostNetwork, is_private, is_translator};
 pub(crate) use paths::assign_zone;
 use votes::{Vote, Votes};
 
@@ -230,7 +230,9 @@ impl Addresses {
 
         let basis = match route {
             _ if !peer_overrules => VoteBasis::Local,
-            Some(source) if is_private(from.ip()) => VoteBasis::Masqueraded { source: source.ip },
+            Some(source) if is_private(from.ip()) && !is_translator(source.ip) => {
+                VoteBasis::Masqueraded { source: source.ip }
+            }
             _ => VoteBasis::Observed,
         };
         let is_masqueraded = matches!(basis, VoteBasis::Masqueraded { .. });

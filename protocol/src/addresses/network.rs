@@ -211,6 +211,14 @@ impl HostNetwork {
             chosen.retain(is_external);
         }
 
+        // A translator sends its packets over the host's IPv6 interface, so the cluster already
+        // uses that one. It is the only way for such hosts to reach each other.
+        if chosen.iter().any(|local| is_translator(local.ip)) {
+            let is_uplink =
+                |host: &&HostAddr| host.ip.is_ipv6() && is_routable(host.ip) && is_external(host);
+            chosen.extend(self.host_addrs.iter().find(is_uplink));
+        }
+
         // A node that has lost all its peers keeps its previous interfaces.
         if !chosen.is_empty() {
             self.cluster_addrs = chosen;
@@ -228,11 +236,17 @@ pub(super) fn is_private(ip: IpAddr) -> bool {
     }
 }
 
+/// Returns whether the address is in 192.0.0.0/29 (RFC 7335). IPv6-only hosts with 464XLAT all use
+/// these addresses for their local translator, and never on the wire.
+pub(super) fn is_translator(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 0, 0..8]))
+}
+
 /// Returns whether hosts on other links could reach this address.
 pub(super) fn is_routable(ip: IpAddr) -> bool {
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    !is_link_local && !ip.is_loopback() && !ip.is_unspecified()
+    !is_link_local && !ip.is_loopback() && !ip.is_unspecified() && !is_translator(ip)
 }

@@ -179,6 +179,44 @@ fn a_translator_between_the_families_does_not_hide_the_route() {
 }
 
 #[test]
+fn a_host_with_464xlat_uses_its_ipv6_interface_and_never_suggests_its_translator() {
+    /// A host with a separate interface for each family.
+    #[derive(Debug)]
+    struct TwoRoutes([HostAddr; 2]);
+
+    impl Routes for TwoRoutes {
+        fn source_for(&self, peer: SocketAddr) -> Option<HostAddr> {
+            self.0.into_iter().find(|host| host.ip.is_ipv4() == peer.is_ipv4())
+        }
+    }
+
+    for (ipv4, has_translator) in [("192.0.0.1", true), ("192.0.0.7", true), ("192.0.0.8", false)] {
+        let host = [host_addr(ipv4, 1), host_addr("2001:db8::1", 2)];
+        let mut config = Config::new("cluster", "node");
+        config.bound_addrs = vec![addr("0.0.0.0:7280"), addr("[::]:7280")];
+        let mut fixture = Fixture {
+            addresses: Addresses::new(&config),
+            seeds: vec![addr(VPN_SEED)],
+            ..Fixture::without_routes()
+        };
+        fixture.addresses.set_routes(Arc::new(TwoRoutes(host)));
+        fixture.addresses.set_host_addrs(&host, &fixture.seeds);
+
+        fixture.reply(VPN_SEED, "10.9.9.9:40000");
+        fixture.pass_interval();
+        let ipv6 = "[2001:db8::1]:7280";
+        assert_eq!(fixture.addresses.candidates().contains(&addr(ipv6)), has_translator, "{ipv4}");
+        let advertised = fixture.reply("[2001:db8::2]:7280", ipv6);
+        assert_eq!(advertised.contains(&addr(ipv6)), has_translator, "{ipv4}");
+
+        let lag = Lag::new(fixture.addresses.interval, fixture.now);
+        let status = fixture.addresses.family_status(IpFamily::V4, &lag, fixture.now).unwrap();
+        assert_eq!(status.host_ip.is_none(), has_translator, "{ipv4}");
+        assert_eq!(status.masqueraded_as.is_none(), has_translator, "{ipv4}");
+    }
+}
+
+#[test]
 fn without_routes_peers_decide_but_no_other_host_makes_a_node_advertise_loopback() {
     let mut fixture = Fixture::without_routes();
     assert_eq!(fixture.reply(PUBLIC_SEED, "127.0.0.6:7280"), []);
