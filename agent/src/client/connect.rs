@@ -2,7 +2,9 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use chitchat::__internal::lookup_host;
@@ -62,6 +64,14 @@ impl std::str::FromStr for Url {
     }
 }
 
+/// Identifies a socket file. Each run of an agent creates a new one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SocketId {
+    inode: u64,
+    /// File systems reuse the numbers of deleted inodes.
+    modified: SystemTime,
+}
+
 type Connection = SendRequest<Full<Bytes>>;
 
 impl Target {
@@ -100,6 +110,14 @@ impl Target {
 
     fn path(&self) -> PathBuf {
         self.socket.as_deref().map_or_else(default_socket, expand_home)
+    }
+
+    pub(super) fn socket_id(&self) -> Option<SocketId> {
+        if self.is_http() {
+            return None;
+        }
+        let file = self.path().metadata().ok()?;
+        Some(SocketId { inode: file.ino(), modified: file.modified().ok()? })
     }
 
     pub(super) fn base_path(&self) -> &str {

@@ -13,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use connect::Target;
+pub(crate) use connect::{SocketId, Target};
 
 use crate::exit::Failure;
 
@@ -51,6 +51,11 @@ impl Client {
     pub(crate) fn with_header(mut self, name: &'static str, value: u64) -> Client {
         self.headers.insert(name, value.into());
         self
+    }
+
+    /// Identifies the agent's current socket, if there is one, without connecting to it.
+    pub(crate) fn socket_id(&self) -> Option<SocketId> {
+        self.target.socket_id()
     }
 
     /// Sends a GET request. `path` starts with a slash and must be encoded.

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::child;
 use super::keys::{key_path, warn_if_held_back};
-use crate::client::{Client, Target};
+use crate::client::{Client, SocketId, Target};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
@@ -31,6 +31,8 @@ const MIN_TTL: Duration = Duration::from_secs(1);
 const RENEWALS_PER_TTL: u32 = 3;
 /// Time between attempts while the agent is away.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between checks for a restart of the agent, which loses the key.
+const RESTART_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the exit waits for an agent that hangs. The key expires anyway.
 const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
 
@@ -73,12 +75,13 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     };
 
     let holder = getrandom::u64().map_err(Failure::failed)?;
-    let lease = Lease {
+    let mut lease = Lease {
         client: Client::new(&args.target).with_header(HOLDER, holder),
         set_path: key_path(&args.key, Some(args.ttl))?,
         delete_path: key_path(&args.key, None)?,
         value: args.value.clone(),
         interval: args.ttl / RENEWALS_PER_TTL,
+        socket: None,
     };
 
     // Set the key first, so that the command does not start if it is rejected.
@@ -114,20 +117,34 @@ struct Lease {
     delete_path: String,
     value: String,
     interval: Duration,
+    /// The agent's socket just before the last write.
+    socket: Option<SocketId>,
 }
 
 impl Lease {
-    async fn set(&self) -> Result<WriteResult, Failure> {
+    async fn set(&mut self) -> Result<WriteResult, Failure> {
+        self.socket = self.client.socket_id();
         self.client.request(Method::PUT, &self.set_path, self.value.clone()).await
+    }
+
+    /// Waits until the agent that got the last write has stopped or was replaced.
+    ///
+    /// An open connection would show that sooner. However, the agent limits its connections, so
+    /// many holders would lock out `watch` and other commands.
+    async fn agent_changed(&self) {
+        while self.client.socket_id() == self.socket {
+            sleep(RESTART_CHECK_INTERVAL).await;
+        }
     }
 
     /// Renews the key until it is told to stop, and deletes it then. A renewal is never cancelled,
     /// or it could overtake the deletion.
-    async fn keep(self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
+    async fn keep(mut self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
         let (mut is_failing, mut held_back) = (false, None);
         loop {
             tokio::select! {
                 () = sleep(if is_failing { RETRY_INTERVAL } else { self.interval }) => {}
+                () = self.agent_changed() => {}
                 _ = &mut stopped => break,
             }
             let renewed = self.set().await;

@@ -79,6 +79,12 @@ impl Agent {
         Agent::start_in(self.folder, node, &[])
     }
 
+    /// Like [`restart`](Self::restart), after a crash that leaves the socket behind.
+    pub(crate) fn crash_and_restart(mut self, node: &str) -> Agent {
+        self.process.kill();
+        Agent::start_in(self.folder, node, &[])
+    }
+
     pub(crate) fn addr(&self) -> &str {
         self.started["listen"][0].as_str().expect("an address")
     }

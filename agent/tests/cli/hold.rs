@@ -85,6 +85,18 @@ fn the_key_returns_after_a_restart_of_the_agent_and_expires_when_hold_is_killed(
 }
 
 #[test]
+fn a_restart_of_the_agent_restores_the_key_long_before_its_renewal() {
+    let agent = Agent::start("a", &[]);
+    let _hold = start(&agent, "24h");
+
+    let agent = agent.crash_and_restart("a");
+    until_held(&agent, "a", true);
+
+    let agent = agent.restart("a");
+    until_held(&agent, "a", true);
+}
+
+#[test]
 fn nothing_is_left_if_the_key_is_rejected_or_the_command_cannot_start() {
     let agent = Agent::start("a", &[]);
     let with = |args: &[&str]| run(chitchat(["hold", "--socket"]).arg(agent.socket()).args(args));
