@@ -13,14 +13,8 @@ impl Credentials {
         Ok(self.0.insert(files.load()?).clone())
     }
 
-    /// Whether [`reload`](Self::reload) applies a change of this setting.
-    pub(super) fn reloads(&self, setting: &str) -> bool {
-        self.0.is_some()
-            && matches!(setting, "secret_file" | "tls.ca" | "tls.cert" | "tls.key" | "tls.crls")
-    }
-
-    pub(super) fn reload(&self, config: &Config) -> Result<(), TlsError> {
-        match (&self.0, config.transport.tls()) {
+    pub(super) fn reload(&self, files: Option<&TlsFiles>) -> Result<(), TlsError> {
+        match (&self.0, files) {
             (Some(tls), Some(files)) => tls.reconfigure(files.builder()),
             _ => Ok(()),
         }

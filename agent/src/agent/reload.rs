@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
-use chitchat::ChitchatHandle;
+use chitchat::protocol::ConfigError;
+use chitchat::{Batch, ChitchatHandle};
 use tokio::sync::watch;
 
 use super::credentials::Credentials;
 use super::log::LogLevel;
-use crate::config::{Config, Flags};
+use crate::config::{Config, Flags, Part};
 use crate::output;
-use crate::state::StoredKeys;
+use crate::state::{Change, StoredKeys};
 
 /// Where the configuration comes from, and what a reload changes.
 pub(super) struct Reloader {
@@ -22,8 +23,8 @@ pub(super) struct Reloader {
     pub(super) log_level: LogLevel,
     pub(super) credentials: Credentials,
     pub(super) stored: Option<Stored>,
-    /// The configuration that was read last.
-    pub(super) config: watch::Sender<Arc<Config>>,
+    /// The configuration from startup, with the parts that reloads have applied since.
+    pub(super) in_effect: watch::Sender<Arc<Config>>,
 }
 
 /// With a state folder, a reload goes through these.
@@ -45,71 +46,103 @@ impl Reloader {
     fn read_and_apply(&self) -> Result<(), String> {
         let loaded = Config::load(self.file.as_deref(), &self.flags);
         let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
-        let new = Arc::new(loaded.inspect_err(report).map_err(|error| error.to_string())?);
-        let old = self.config.send_replace(Arc::clone(&new));
+        let new = loaded.inspect_err(report).map_err(|error| error.to_string())?;
+        let old = Arc::clone(&self.in_effect.borrow());
 
-        let of_settings = self.apply_settings(&old, &new);
-        let outcome = self.apply_keys(&old, &new).and(of_settings);
+        for name in old.awaiting_restart(&new) {
+            tracing::warn!(setting = name, "this change takes effect after a restart");
+        }
+
+        self.log_level.set(&new.log);
+        self.record(Part::Log, &new);
+        self.record(Part::OnSigterm, &new);
+        log_warnings(&new);
+
+        let of_credentials = self.apply_credentials(&old, &new);
+        let of_seeds = self.apply_seeds(&new);
+        let outcome = self.apply_keys(&old, &new).and(of_seeds).and(of_credentials);
         tracing::info!(complete = outcome.is_ok(), "configuration reloaded");
         outcome
     }
 
-    fn apply_settings(&self, old: &Config, new: &Config) -> Result<(), String> {
-        for name in new.values.differences(&old.values) {
-            if !matches!(name, "log" | "seeds") && !self.credentials.reloads(name) {
-                tracing::warn!(setting = name, "this change takes effect after a restart");
-            }
-        }
+    /// Records a part that was applied. One that has failed still differs at the next reload.
+    fn record(&self, part: Part, new: &Config) {
+        self.in_effect.send_modify(|config| Arc::make_mut(config).adopt(part, new));
+    }
 
-        self.log_level.set(&new.log);
-        log_warnings(new);
-
-        let mut outcome = Ok(());
-        if let Err(error) = self.credentials.reload(new) {
+    fn apply_credentials(&self, old: &Config, new: &Config) -> Result<(), String> {
+        let files = old.credentials_after_reload(new);
+        if let Err(error) = self.credentials.reload(files.as_ref()) {
             tracing::error!(%error, "the previous credentials stay in use");
-            outcome = Err(error.to_string());
+            return Err(error.to_string());
         }
 
+        self.record(Part::Credentials, new);
+        Ok(())
+    }
+
+    fn apply_seeds(&self, new: &Config) -> Result<(), String> {
         if let Some(stored) = &self.stored {
-            stored.seeds.send_replace(new.node.seeds().to_vec());
-        } else if let Err(error) = self.node.set_seeds(new.node.seeds()) {
+            stored.seeds.send_replace(new.seeds.clone());
+        } else if let Err(error) = self.node.set_seeds(&new.seeds) {
             tracing::error!(%error, "the previous seeds stay in use");
-            outcome = Err(error.to_string());
+            return Err(error.to_string());
         }
-        outcome
+
+        self.record(Part::Seeds, new);
+        Ok(())
     }
 
     /// Applies only keys that changed in the configuration, so that keys set by clients are kept.
     fn apply_keys(&self, old: &Config, new: &Config) -> Result<(), String> {
         let deleted = old.keys.keys().filter(|key| !new.keys.contains_key(*key));
         let changed = new.keys.iter().filter(|(key, value)| old.keys.get(*key) != Some(value));
-        let deletions = deleted.map(|key| (key, None));
-        let writes = changed.map(|(key, value)| (key, Some(value.as_str())));
-
-        let mut outcome = Ok(());
-        for (key, value) in deletions.chain(writes) {
-            if let Err(error) = self.apply_key(key, value) {
-                tracing::error!(key, %error, "cannot set a key from the configuration");
-                outcome = Err(format!("cannot set the key {key:?}: {error}"));
-            }
+        let deletions = deleted.map(|key| (key.as_str(), None));
+        let writes = changed.map(|(key, value)| (key.as_str(), Some(value.as_str())));
+        let changes: Vec<_> = deletions.chain(writes).collect();
+        if changes.is_empty() {
+            return Ok(());
         }
-        outcome
-    }
 
-    /// Sets a key, or deletes it if `value` is `None`, and updates the state directory.
-    fn apply_key(&self, key: &str, value: Option<&str>) -> io::Result<()> {
         let apply = || {
-            let written = match value {
-                Some(value) => self.node.set(key, value),
-                None => self.node.delete(key),
-            };
-            written.map(drop).map_err(io::Error::other)
+            self.node.apply_batch(&batch_of(&changes)).map_err(io::Error::other)?;
+            // Peers get the keys now, even if the disk fails afterwards.
+            self.record(Part::Keys, new);
+            Ok(())
+        };
+        let applied = match &self.stored {
+            Some(stored) => stored.keys.reconfigure(&changes, apply),
+            None => apply(),
         };
 
-        match &self.stored {
-            Some(stored) => stored.keys.reconfigure((key, value), apply),
-            None => apply(),
-        }
+        applied.map_err(|error| {
+            let key = key_beyond_limits(old, new);
+            tracing::error!(key, %error, "cannot set a key from the configuration");
+            match key {
+                Some(key) => format!("cannot set the key {key:?}: {error}"),
+                None => format!("cannot set the keys: {error}"),
+            }
+        })
+    }
+}
+
+fn batch_of(changes: &[Change<'_>]) -> Batch {
+    let mut batch = Batch::new();
+    for &(key, value) in changes {
+        match value {
+            Some(value) => batch.set(key, value),
+            None => batch.delete(key),
+        };
+    }
+    batch
+}
+
+/// Finds a key of `new` that exceeds the limits in effect, because a batch's error names none.
+fn key_beyond_limits(running: &Config, new: &Config) -> Option<String> {
+    let node = running.builder.clone().initial_key_values(&new.keys).build().ok()?;
+    match node.protocol().validate_with(running.transport.link_limits()) {
+        Err(ConfigError::InitialKeyValue { key, .. }) => Some(key),
+        _ => None,
     }
 }
 

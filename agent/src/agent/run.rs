@@ -106,7 +106,14 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     let keys = stored.as_ref().map(|stored| Arc::clone(&stored.keys));
 
     let admin = Admin::new(node.clone(), keys.clone().map(|keys| keys as _));
-    let doctor = doctor::router(node.clone(), args.config.clone(), args.flags.clone());
+    let config = Arc::new(config);
+    let in_effect = watch::Sender::new(Arc::clone(&config));
+    let doctor = doctor::router(
+        node.clone(),
+        in_effect.subscribe(),
+        args.config.clone(),
+        args.flags.clone(),
+    );
     let mut served = listeners.serve(&config.admin, &admin, doctor);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
@@ -122,6 +129,8 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     let (started, has_started) = oneshot::channel();
     let reporter = tasks.spawn(reporter.run(started, start_deadline));
 
+    // From here on, a reload can replace it.
+    drop(config);
     let reloader = Arc::new(Reloader {
         file: args.config.clone(),
         flags: args.flags.clone(),
@@ -129,7 +138,7 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         log_level: log.level(),
         credentials,
         stored,
-        config: watch::Sender::new(Arc::new(config)),
+        in_effect,
     });
     let running = Running { node, reloader, reload_error };
     let end = tokio::select! {
@@ -147,7 +156,7 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
         // Waits until peers have confirmed.
         End::Left => running.stop(OnSigterm::Leave).await,
         End::Signal => {
-            let action = running.reloader.config.borrow().on_sigterm;
+            let action = running.reloader.in_effect.borrow().on_sigterm;
             tokio::select! {
                 stopped = running.stop(action) => stopped,
                 () = signals.end() => {

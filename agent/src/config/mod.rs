@@ -1,6 +1,7 @@
 //! The node's configuration, from a TOML file, environment variables and flags. Later sources
 //! override earlier ones.
 
+mod changes;
 mod environment;
 mod error;
 mod file;
@@ -22,6 +23,7 @@ use chitchat::udp::PlainUdpConfig;
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder};
 use tracing_subscriber::filter::Targets;
 
+pub(crate) use changes::Part;
 pub(crate) use environment::with_effective_variables;
 pub(crate) use error::ConfigError;
 pub(crate) use flags::Flags;
@@ -98,11 +100,13 @@ pub(crate) struct AdminConfig {
 pub(crate) struct Config {
     /// All settings, including defaults.
     pub(crate) values: Values,
+    /// What the node starts with. A reload changes `seeds` and `keys` instead.
     pub(crate) node: ChitchatConfig,
     /// What `node` was built from.
     pub(crate) builder: ChitchatConfigBuilder,
     /// About settings that are valid, but probably not meant.
     pub(crate) warnings: Vec<String>,
+    pub(crate) seeds: Vec<String>,
     pub(crate) keys: BTreeMap<String, String>,
     pub(crate) transport: Transport,
     pub(crate) admin: AdminConfig,
@@ -182,6 +186,7 @@ impl Config {
         let state_dir = if is_on { values.path("state_dir") } else { None };
 
         Ok(Config {
+            seeds: node.seeds().to_vec(),
             node,
             state_dir,
             builder,

@@ -13,7 +13,10 @@ pub(crate) const SECRET_VARIABLE: &str = "CHITCHAT_SECRET";
 /// Where the node's credentials are.
 #[derive(Clone, Debug)]
 pub(crate) struct TlsFiles {
+    /// Has the secrets and files, but not the next two settings, which a reload cannot change.
     builder: Box<TlsConfigBuilder>,
+    crl_required: bool,
+    san_template: String,
     /// `None` if the certificate comes from a secret.
     pub(crate) cert: Option<PathBuf>,
     /// The files that other users must not read.
@@ -23,10 +26,9 @@ pub(crate) struct TlsFiles {
 
 impl TlsFiles {
     pub(super) fn new(values: &Values, transport: &'static str) -> Result<TlsFiles, ConfigError> {
-        let mut builder = TlsConfig::builder()
-            .crl_files(values.paths("tls.crls"))
-            .crl_required(values.single("tls.crl_required", boolean)? == Some(true))
-            .san_template(values.single("tls.san_template", text)?.unwrap_or_default());
+        let crl_required = values.single("tls.crl_required", boolean)? == Some(true);
+        let san_template = values.single("tls.san_template", text)?.unwrap_or_default();
+        let mut builder = TlsConfig::builder().crl_files(values.paths("tls.crls"));
 
         let secret = effective_secret_variable(values)?;
         let secret_file = if secret.is_none() { values.private_path("secret_file")? } else { None };
@@ -56,10 +58,18 @@ impl TlsFiles {
         let private = key.into_iter().chain(secret_file).collect();
         Ok(TlsFiles {
             builder: Box::new(builder),
+            crl_required,
+            san_template,
             cert,
             private,
             uses_secret_variable: secret.is_some(),
         })
+    }
+
+    /// Combines the secrets and files of `new` with the settings that only a restart changes.
+    pub(super) fn with_sources_of(&self, new: &TlsFiles) -> TlsFiles {
+        let san_template = self.san_template.clone();
+        TlsFiles { crl_required: self.crl_required, san_template, ..new.clone() }
     }
 
     pub(crate) fn load(&self) -> Result<TlsConfig, TlsError> {
@@ -75,7 +85,7 @@ impl TlsFiles {
     }
 
     pub(crate) fn builder(&self) -> TlsConfigBuilder {
-        (*self.builder).clone()
+        (*self.builder).clone().crl_required(self.crl_required).san_template(&self.san_template)
     }
 }
 

@@ -1,33 +1,90 @@
-//! The checks that a running agent does for `chitchat doctor`. Only the agent knows its flags and
-//! variables, and which files and names it can reach.
+//! The checks that a running agent does for `chitchat doctor`. Only the agent has the settings in
+//! effect and its environment, and can tell which files and names it can reach.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use axum::routing::get;
 use axum::{Json, Router};
 use chitchat::__internal::lookup_troubles;
 use chitchat::ChitchatHandle;
+use tokio::sync::watch;
 
-use super::{Findings, examine_configuration, fallback, files};
+use super::network::Troubles;
+use super::{Findings, Level, examine_seeds, examine_validity, fallback, files};
 use crate::config::{Config, Flags};
 
 pub(super) const PATH: &str = "/v1/doctor";
+/// The subject of findings about changes that are not in effect.
+pub(super) const PENDING: &str = "pending";
 
-/// Routes for the agent's socket. They check the TCP fallback, and the configuration that a reload
-/// would read.
-pub(crate) fn router(node: ChitchatHandle, file: Option<PathBuf>, flags: Flags) -> Router {
+/// Routes for the agent's socket. They check the TCP fallback, the configuration in effect, and the
+/// one that a reload would read.
+pub(crate) fn router(
+    node: ChitchatHandle,
+    in_effect: watch::Receiver<Arc<Config>>,
+    file: Option<PathBuf>,
+    flags: Flags,
+) -> Router {
     let prober = node.clone();
     let probe = async move || Json(fallback::probe(&prober).await.0);
+
     let examine = async move || {
-        let cluster_id = node.snapshot().cluster_id().to_owned();
-        let node_id = node.id().node_id;
-        let load = move || Config::load(file.as_deref(), &flags);
         let mut findings = Findings::default();
-        if let Some(loaded) = files::read("configuration", load, &mut findings).await {
-            let running = Some((&*cluster_id, &*node_id));
-            examine_configuration(&loaded, running, &lookup_troubles(&node), &mut findings).await;
+        let load = move || Config::load(file.as_deref(), &flags);
+        let loaded = files::read("configuration", load, &mut findings).await;
+        let running = Arc::clone(&in_effect.borrow());
+        if let Some(loaded) = &loaded {
+            let ids = (running.node.cluster_id(), running.node.node_id());
+            examine_validity(loaded, Some(ids), &mut findings);
+        }
+
+        let troubles = lookup_troubles(&node);
+        files::examine(&running, &mut findings).await;
+        examine_seeds(&running, &troubles, &mut findings).await;
+
+        if let Some(Ok(new)) = &loaded {
+            examine_changes(&running, new, &troubles, &mut findings).await;
         }
         Json(findings.0)
     };
     Router::new().route(PATH, get(examine)).route(fallback::PATH, get(probe))
+}
+
+/// Names the changes that are not in effect, and the problems that they would add.
+async fn examine_changes(
+    running: &Config,
+    new: &Config,
+    troubles: &Troubles,
+    findings: &mut Findings,
+) {
+    let mut changed = Vec::new();
+    for (names, remedy) in [
+        (running.awaiting_restart(new), "restart the agent"),
+        (running.awaiting_reload(new), "reload the agent with SIGHUP, and check its log"),
+    ] {
+        if !names.is_empty() {
+            let text = format!("changes to `{}` are not in effect; {remedy}", names.join("`, `"));
+            findings.add(Level::Warning, PENDING, text);
+        }
+        changed.extend(names);
+    }
+    if changed.is_empty() {
+        return;
+    }
+
+    let mut future = Findings::default();
+    files::examine(new, &mut future).await;
+    // Lookups can be slow, so repeat them only if the verdict can differ.
+    if changed.contains(&"seeds") || changed.contains(&"listen") {
+        examine_seeds(new, troubles, &mut future).await;
+    }
+
+    for mut finding in future.0 {
+        let is_new_problem = finding.level != Level::Good && !findings.0.contains(&finding);
+        if is_new_problem {
+            finding.text.insert_str(0, "with the pending changes, ");
+            findings.0.push(finding);
+        }
+    }
 }

@@ -62,7 +62,7 @@ enum Level {
 }
 
 /// A check and its result.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Finding {
     level: Level,
     subject: String,
@@ -121,17 +121,28 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
     });
     let nodes = client.get::<Nodes>(NODES_PATH).await;
 
+    let ask_agent = async || {
+        nodes.as_ref().ok()?;
+        client.request_with_lookups::<Vec<Finding>>(Method::GET, agent::PATH).await.ok()
+    };
+
     // Prefer the agent's own check, because only it has its flags and environment variables.
     if args.config.is_none()
-        && nodes.is_ok()
-        && let Ok(of_agent) =
-            client.request_with_lookups::<Vec<Finding>>(Method::GET, agent::PATH).await
+        && let Some(of_agent) = ask_agent().await
     {
         findings.0.extend(of_agent);
         config = None;
     } else if let Some(loaded) = &loaded {
         let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
-        examine_configuration(loaded, running, &network::Troubles::new(), findings).await;
+        let (of_agent, ()) = tokio::join!(ask_agent(), examine_file(loaded, running, findings));
+
+        // A good file must not hide that the agent runs with other settings, or without security.
+        let mut of_agent = of_agent.unwrap_or_default();
+        of_agent.retain(|finding| {
+            matches!(&*finding.subject, agent::PENDING | "transport")
+                && !findings.0.contains(finding)
+        });
+        findings.0.extend(of_agent);
     } else {
         let text = format!("{DEFAULT_FILE} does not exist; pass the agent's file with --config");
         findings.add(Level::Skipped, "configuration", text);
@@ -153,11 +164,22 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
     }
 }
 
-/// `running` has the cluster id and the node id of the agent, if one runs.
-async fn examine_configuration(
+async fn examine_file(
     loaded: &Result<Config, ConfigError>,
     running: Option<(&str, &str)>,
-    troubles: &network::Troubles,
+    findings: &mut Findings,
+) {
+    examine_validity(loaded, running, findings);
+    if let Ok(config) = loaded {
+        files::examine(config, findings).await;
+        examine_seeds(config, &network::Troubles::new(), findings).await;
+    }
+}
+
+/// `running` has the cluster id and the node id of the agent, if one runs.
+fn examine_validity(
+    loaded: &Result<Config, ConfigError>,
+    running: Option<(&str, &str)>,
     findings: &mut Findings,
 ) {
     let config = match loaded {
@@ -179,7 +201,9 @@ async fn examine_configuration(
         );
         findings.add(Level::Fault, "agent", text);
     }
-    files::examine(config, findings).await;
+}
+
+async fn examine_seeds(config: &Config, troubles: &network::Troubles, findings: &mut Findings) {
     if let Some(seeds) = network::examine_seeds(config, troubles, findings).await {
         families::examine_seeds(config, &seeds, findings);
     }

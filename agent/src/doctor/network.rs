@@ -25,7 +25,7 @@ pub(super) async fn examine_seeds(
     troubles: &Troubles,
     findings: &mut Findings,
 ) -> Option<Vec<SocketAddr>> {
-    let seeds = config.node.seeds();
+    let seeds = &config.seeds;
     if seeds.is_empty() {
         let text = "no seeds are configured, so this node waits to be contacted; set `seeds` \
                     unless it is the first node";

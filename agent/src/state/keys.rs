@@ -112,24 +112,31 @@ impl StoredKeys {
         self.folder.set_aside(&file_name(key), reason)
     }
 
-    /// A key has a new value in the configuration, which `apply` writes to the node. This need not
-    /// wait for the disk: if the key's file returns after a crash, it is [dropped](Self::load).
+    /// Atomically removes the stored values of keys that have changed in the configuration.
+    ///
+    /// `apply` writes the changes to the node. If that fails, nothing changes here either.
     pub(crate) fn reconfigure(
         &self,
-        change @ (key, value): Change<'_>,
-        apply: impl FnOnce() -> io::Result<()>,
+        changes: &[Change<'_>],
+        apply: impl Fn() -> io::Result<()>,
     ) -> io::Result<()> {
-        let _reservation = self.reserve(std::slice::from_ref(&change));
-        match value {
-            Some(value) => self.index().configured.insert(key.to_owned(), value.to_owned()),
-            None => self.index().configured.remove(key),
-        };
-        apply()?;
-        if self.index().stored.contains(key) {
-            self.folder.unlink(&file_name(key))?;
-            self.index().stored.remove(key);
+        let removals: Vec<Change<'_>> = changes.iter().map(|(key, _)| (*key, None)).collect();
+        let mut applied = Ok(());
+        self.write_all(&removals, &mut || {
+            applied = apply().map(|()| self.record_configured(changes));
+            applied.is_ok()
+        })?;
+        applied
+    }
+
+    fn record_configured(&self, changes: &[Change<'_>]) {
+        let configured = &mut self.index().configured;
+        for &(key, value) in changes {
+            match value {
+                Some(value) => configured.insert(key.to_owned(), value.to_owned()),
+                None => configured.remove(key),
+            };
         }
-        Ok(())
     }
 
     /// Finds out whether the folder can be written now. Blocks.

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use directory::{Content, Directory};
-pub(crate) use keys::StoredKeys;
+pub(crate) use keys::{Change, StoredKeys};
 use owner::Owner;
 pub(crate) use peers::StoredPeers;
 

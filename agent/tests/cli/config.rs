@@ -150,7 +150,7 @@ fn a_valid_configuration_is_shown_with_the_origin_of_each_value() {
 }
 
 /// The flags of `chitchat agent` that are settings.
-fn settings() -> BTreeSet<String> {
+pub(crate) fn settings() -> BTreeSet<String> {
     let help = run(&mut chitchat(["agent", "--help"])).success();
     let flags = help.lines().filter_map(|line| line.trim().strip_prefix("--"));
     let flags = flags.map(|line| line.split(['[', ' ']).next().unwrap_or_default().to_owned());

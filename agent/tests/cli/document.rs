@@ -77,6 +77,8 @@ impl Nodes<'_> {
         // The document's configuration names the first node as its own seed.
         let config = config.replace("seeds = [\"127.0.0.1:0\"]", &seeds);
         std::fs::write(self.folder.join("node-1.toml"), &config).expect("written");
+        first.signal("HUP");
+        first.log_line("configuration reloaded");
         let mut second = self.agent("node-2", &config.replace("node-1", "node-2"));
         second.line();
         self.running.extend([first, second]);

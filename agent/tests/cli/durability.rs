@@ -15,6 +15,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::agent::{Agent, command};
+use crate::config::Folder;
 use crate::state::start;
 
 use Call::{
@@ -113,6 +114,26 @@ fn the_keys_of_a_batch_change_only_while_its_journal_is_on_disk() {
         &[RemoveJournal, SyncDirectory],
     ];
     assert_eq!(traced.calls_of(&["set", "zone=a", "tier=b"]), steps.concat());
+}
+
+#[test]
+fn a_reload_removes_stored_keys_only_while_its_journal_is_on_disk() {
+    let (config, state) = (Folder::with(""), crate::short_folder());
+    let flag = format!("--config={}", config.file().display());
+    let Some(mut traced) = Traced::start("a", state.path(), &[&flag]) else { return };
+    traced.agent.run(&["set", "zone=a", "tier=a"]).success();
+    let earlier = traced.calls().len();
+
+    fs::write(config.file(), "keys = { zone = 'b', tier = 'b' }").expect("written");
+    traced.agent.process.signal("HUP");
+    traced.agent.process.log_line("configuration reloaded");
+
+    let steps: [&[Call]; 3] = [
+        &[SyncFile, RenameJournal, SyncDirectory],
+        &[RemoveKey, RemoveKey, SyncDirectory],
+        &[RemoveJournal, SyncDirectory],
+    ];
+    assert_eq!(traced.calls()[earlier..], steps.concat());
 }
 
 #[test]

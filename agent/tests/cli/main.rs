@@ -28,6 +28,7 @@ mod log;
 mod node;
 mod process;
 mod readiness_peers;
+mod reload;
 mod remember;
 mod secret;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
