@@ -92,7 +92,7 @@ impl Client {
             response = self.send(method.clone(), path, String::new(), Duration::MAX) => response?,
             failure = probe => return Err(unanswered(&method, failure)),
         };
-        self.parse(response).await
+        self.parse(response).await.map_err(|failure| unanswered(&method, failure))
     }
 
     async fn parse<T: DeserializeOwned>(&self, response: Response<Incoming>) -> Result<T, Failure> {

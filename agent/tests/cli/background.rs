@@ -1,7 +1,7 @@
 //! Work that hangs, or whose outcome is unknown.
 
 use std::fs;
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
 use std::process::Command;
 
@@ -44,4 +44,24 @@ fn a_change_without_a_response_says_that_it_may_take_effect() {
     assert!(may_take_effect(&["set", "key", "value"]));
     assert!(may_take_effect(&["leave"]));
     assert!(!may_take_effect(&["members"]));
+}
+
+#[test]
+fn a_change_with_a_truncated_response_says_that_it_may_take_effect() {
+    let folder = crate::short_folder();
+    let socket = folder.path().join("admin.sock");
+    let listener = UnixListener::bind(&socket).expect("a socket");
+    std::thread::spawn(move || {
+        for client in listener.incoming().take(2) {
+            let mut client = client.expect("a client");
+            let _ = client.read(&mut [0; 1_000]).expect("a request");
+            client.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n").expect("sent");
+        }
+    });
+
+    let (_silent, peer) = crate::agent::silent_address();
+    for args in [&["leave"][..], &["join", &peer]] {
+        let error = run(chitchat(args).arg("--socket").arg(&socket)).failure(3);
+        assert!(error.contains("may still take effect"), "{args:?}: {error}");
+    }
 }
