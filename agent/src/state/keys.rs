@@ -208,3 +208,32 @@ impl KeyStore for StoredKeys {
         self.folder.fault()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_node_and_the_disk_get_concurrent_changes_of_a_key_in_the_same_order() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = Arc::new(Directory::lock(folder.path()).unwrap());
+        let keys = StoredKeys::new(directory, KeyValues::new());
+        let (applied, is_applied) = mpsc::channel();
+        let delete = || keys.write("key", None, &mut || applied.send(()).is_ok()).unwrap();
+
+        std::thread::scope(|scope| {
+            let mut apply = || {
+                scope.spawn(delete);
+                let has_overtaken = is_applied.recv_timeout(Duration::from_millis(200)).is_ok();
+                assert!(!has_overtaken);
+                true
+            };
+            keys.write("key", Some("value"), &mut apply).unwrap();
+        });
+
+        assert_eq!(keys.load().unwrap(), KeyValues::new());
+    }
+}

@@ -9,12 +9,13 @@ use crate::agent::Agent;
 use crate::process::{Running, chitchat};
 
 const COUNT_KEYS: [&str; 3] = ["--exec", "awk", "/key_set/ { n++ } END { if (n) print n }"];
+const HEAD: &str = "HTTP/1.1 200 OK\r\n\r";
 const SNAPSHOT: &str = "HTTP/1.1 200 OK\r\n\r\n{\"type\":\"snapshot_end\"}";
 const KEY: &str = r#"{"type":"key_set","node_id":"a","key":"k","value":"v","version":1}"#;
 const END: &str = r#"{"type":"batch_end"}"#;
 
-/// Watches a server that sends these lines, with long pauses, on one connection per response.
-fn watch_slow_server(responses: &'static [&[&str]]) -> Running {
+/// Sends these lines, with long pauses, on one connection per response. Returns its URL.
+fn slow_server(responses: &'static [&[&str]]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     thread::spawn(move || {
@@ -28,6 +29,11 @@ fn watch_slow_server(responses: &'static [&[&str]]) -> Running {
             }
         }
     });
+    url
+}
+
+fn watch_slow_server(responses: &'static [&[&str]]) -> Running {
+    let url = slow_server(responses);
     Running::start(chitchat(["watch", "--no-wait", "--url", &url]).args(COUNT_KEYS))
 }
 
@@ -48,6 +54,21 @@ fn each_connection_finds_out_whether_the_agent_marks_batches() {
     const UNKNOWN: &str = "HTTP/1.1 400 Bad Request\r\n\r\n{\"error\":\"unknown parameter\"}";
     let mut watch = watch_slow_server(&[&[UNKNOWN], &[SNAPSHOT, KEY], &[SNAPSHOT, KEY, KEY, END]]);
     assert_eq!([watch.line(), watch.line()], ["1\n", "2\n"]);
+}
+
+#[test]
+fn blank_lines_that_keep_a_stream_alive_are_skipped() {
+    const BROADCAST: &str = concat!(
+        r#"{"topic":"t","text":"v1","node_id":"a","generation_id":1,"id":"1","#,
+        r#""time_left_ms":1,"age_ms":0}"#
+    );
+    for (flag, url) in [
+        ("--no-wait", slow_server(&[&[HEAD, "", KEY]])),
+        ("--topic=t", slow_server(&[&[HEAD, "", BROADCAST]])),
+    ] {
+        let mut watch = Running::start(&mut chitchat(["watch", flag, "--url", &url]));
+        assert_eq!(watch.json_line()["node_id"], "a");
+    }
 }
 
 #[test]

@@ -16,6 +16,8 @@ use tempfile::NamedTempFile;
 
 use crate::agent::{Agent, command};
 use crate::config::Folder;
+use crate::handlers::send;
+use crate::process::Running;
 use crate::state::start;
 
 use Call::{
@@ -53,6 +55,16 @@ impl Call {
     }
 }
 
+/// Reports the test as skipped if strace is unavailable.
+fn has_strace() -> bool {
+    let probe = output(Command::new("strace").args(["-o/dev/null", "true"]));
+    let works = probe.is_ok_and(|probe| probe.status.success());
+    if !works {
+        println!("skipped: strace is missing or not allowed");
+    }
+    works
+}
+
 /// An agent that runs under strace.
 struct Traced {
     agent: Agent,
@@ -62,9 +74,7 @@ struct Traced {
 impl Traced {
     /// Starts an agent, or reports the test as skipped if strace is unavailable.
     fn start(node: &str, state: &Path, args: &[&str]) -> Option<Traced> {
-        let probe = output(Command::new("strace").args(["-o/dev/null", "true"]));
-        if !probe.is_ok_and(|probe| probe.status.success()) {
-            println!("skipped: strace is missing or not allowed");
+        if !has_strace() {
             return None;
         }
 
@@ -166,4 +176,26 @@ fn a_new_state_directory_is_private() {
     let _agent = start(&state, &[]);
 
     assert_eq!(state.metadata().expect("a directory").permissions().mode() & 0o777, 0o700);
+}
+
+#[test]
+fn a_remembered_broadcast_is_synced_before_its_command_starts() {
+    if !has_strace() {
+        return;
+    }
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
+    send(&agent, "reboot");
+
+    let mut strace = Command::new("strace");
+    strace.args(["-Dfz", "--seccomp-bpf", "-otrace", "-etrace=fsync,fdatasync,/^rename,execve"]);
+    strace.args([env!("CARGO_BIN_EXE_chitchat"), "watch", "--topic=t", "--remember=handled"]);
+    strace.arg("--socket").arg(agent.socket()).args(["--exec", "cat"]);
+    Running::start(strace.current_dir(&folder)).line();
+
+    let trace = fs::read_to_string(folder.path().join("trace")).expect("a trace");
+    // The file and its name are synced first, and then the broadcast's line.
+    let expected = ["fsync", "rename", "fsync", "fdatasync", "execve"];
+    let name_of = |line: &str| expected.into_iter().find(|name| line.contains(&format!(" {name}")));
+    let calls: Vec<_> = trace.lines().filter_map(name_of).collect();
+    assert!(calls.ends_with(&expected), "{trace}");
 }

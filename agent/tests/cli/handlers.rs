@@ -69,6 +69,29 @@ fn a_signal_that_ends_a_run_names_its_broadcast() {
 }
 
 #[test]
+fn a_timeout_names_its_broadcast() {
+    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
+    send(&agent, "text");
+    let mut watcher =
+        watch(&agent, folder.path(), &["--exec-timeout=10ms", "--exec", "sleep", "60"]);
+    watcher.log_line("did not finish handling broadcast");
+}
+
+#[test]
+fn watch_escapes_the_control_characters_of_keys_and_broadcasts() {
+    const TEXT: &str = "a\u{202e}b";
+    let agent = Agent::start("a", &["--key", &format!("k={TEXT}")]);
+    let folder = crate::short_folder();
+    send(&agent, TEXT);
+
+    let mut keys = Running::start(chitchat(["watch", "--socket"]).arg(agent.socket()));
+    assert_eq!(keys.json_line()["type"], "snapshot");
+    for line in [keys.line(), watch(&agent, folder.path(), &[]).line()] {
+        assert!(line.contains(r"a\u202eb"), "{line:?}");
+    }
+}
+
+#[test]
 fn flags_after_the_command_are_passed_to_it_with_a_notice() {
     let agent = Agent::start("a", &[]);
     let folder = crate::short_folder();

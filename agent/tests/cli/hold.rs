@@ -1,9 +1,10 @@
 //! A key that ends with its service, and the environment of commands that are run for the user.
 
+use std::os::unix::net::UnixListener;
 use std::process::{Command, Stdio};
 
 use chitchat_test_support::process::output;
-use chitchat_test_support::wait::block_until;
+use chitchat_test_support::wait::{block_until, finishes};
 use rustix::process::{Pid, test_kill_process};
 use serde_json::json;
 
@@ -134,6 +135,54 @@ fn a_key_with_two_holders_stays_while_either_runs() {
     new.signal("TERM");
     new.wait();
     assert_eq!(agent.keys_of("a"), json!({}));
+}
+
+#[test]
+fn a_released_key_does_not_go_to_the_holder_of_another_key() {
+    let agent = Agent::start("a", &[]);
+    let _web = start(&agent, "1h");
+
+    let mut brief = chitchat(["hold", "database", "ready", "--socket"]);
+    run(brief.arg(agent.socket()).args(["--", "true"])).success();
+
+    assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+}
+
+#[test]
+fn a_key_that_is_handed_to_a_killed_holder_expires() {
+    let agent = Agent::start("a", &[]);
+    let mut running = start(&agent, "1h");
+    let mut killed = start(&agent, "3s");
+
+    killed.kill();
+    running.signal("TERM");
+    running.wait();
+
+    until_held(&agent, "a", false);
+}
+
+#[test]
+fn the_key_is_renewed_while_the_command_runs() {
+    let agent = Agent::start("a", &[]);
+    let _hold = start(&agent, "1s");
+    let mut watch = Running::start(chitchat(["watch", "--socket"]).arg(agent.socket()));
+
+    for _ in 0..2 {
+        while watch.json_line()["type"] != "key_set" {}
+    }
+}
+
+#[test]
+fn a_failed_write_is_retried_long_before_the_next_renewal() {
+    let agent = Agent::start("a", &[]);
+    let mut hold = start(&agent, "24h");
+
+    // Replace the agent's socket with one that drops each request.
+    std::fs::remove_file(agent.socket()).expect("removed");
+    let listener = UnixListener::bind(agent.socket()).expect("a socket");
+
+    finishes("three attempts", move || listener.incoming().take(3).for_each(drop));
+    hold.log_line("trying again");
 }
 
 #[test]

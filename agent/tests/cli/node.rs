@@ -183,6 +183,21 @@ fn the_status_names_a_failed_reload_until_one_succeeds() {
 }
 
 #[test]
+fn the_status_and_the_doctor_report_the_same_health() {
+    const PROBLEM: &str = "fewer than 2 nodes are alive";
+    let manager = Manager::new();
+    let _agent = manager.start(&["--ready-min-nodes=2"]);
+
+    block_until("the status", || manager.status().starts_with(&format!("not ready: {PROBLEM}")));
+    // Unread notifications would eventually block the agent.
+    drop(manager.socket);
+
+    let socket = manager.folder.path().join("admin.sock");
+    let found = crate::doctor::findings(&["--socket", socket.to_str().expect("text")]);
+    assert!(found.contains(PROBLEM), "{found}");
+}
+
+#[test]
 fn the_status_says_why_a_start_has_failed() {
     let manager = Manager::new();
     assert_eq!(manager.start(&["--fanout=many"]).wait(), Some(2));

@@ -26,19 +26,25 @@ impl ScriptedAgent {
     }
 
     fn watch(&self, folder: &Path) -> Running {
-        let url = format!("http://{}", self.0.local_addr().expect("an address"));
-        let mut command = chitchat(["watch", "--topic", "t", "--url", &url]);
-        Running::start(command.args(REMEMBER).current_dir(folder))
+        self.watch_with(folder, &REMEMBER)
     }
 
-    /// Answers one connection, and closes it.
-    fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) {
+    fn watch_with(&self, folder: &Path, args: &[&str]) -> Running {
+        let url = format!("http://{}", self.0.local_addr().expect("an address"));
+        let mut command = chitchat(["watch", "--topic", "t", "--url", &url]);
+        Running::start(command.args(args).current_dir(folder))
+    }
+
+    /// Answers one connection, closes it, and returns its request.
+    fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) -> String {
         let mut stream = accept(&self.0);
-        let _ = stream.read(&mut [0; 1_000]).expect("a request");
+        let mut request = [0; 1_000];
+        let len = stream.read(&mut request).expect("a request");
         write!(stream, "HTTP/1.1 200 OK\r\n\r\n").expect("taken");
         for broadcast in broadcasts() {
             writeln!(stream, "{broadcast}").expect("taken");
         }
+        String::from_utf8_lossy(&request[..len]).into_owned()
     }
 }
 
@@ -122,6 +128,23 @@ fn a_file_of_0_1_4_is_continued_and_its_stamp_outranks_no_much_later_broadcast()
 }
 
 #[test]
+fn a_broadcast_that_is_still_waiting_at_a_reconnect_is_handled_once() {
+    let folder = crate::short_folder();
+    let agent = ScriptedAgent::new();
+    let script = "cat; until test -e go; do sleep 0.05; done";
+    let args = ["--exec-timeout=1h", "--exec", "sh", "-c", script];
+    let mut watcher = agent.watch_with(folder.path(), &args);
+
+    for count in [2, 3] {
+        agent.serve(|| (1..=count).map(|number| version(number, 0)).collect());
+        watcher.log_line("waiting for it to return");
+    }
+    fs::write(folder.path().join("go"), "").expect("written");
+
+    assert_eq!([(); 3].map(|()| watcher.json_line()["text"].take()), ["v1", "v2", "v3"]);
+}
+
+#[test]
 fn a_file_of_0_1_3_is_continued() {
     let folder = crate::short_folder();
     let content = format!("chitchat handled broadcasts 1\n{FINGERPRINT_OF_V1}\n");
@@ -154,6 +177,16 @@ fn new_applies_only_to_the_first_use_of_a_file() {
     let mut watcher = watch(&agent, folder.path(), &args);
     let mut texts = std::iter::repeat_with(|| watcher.json_line()["text"].take());
     assert_eq!(texts.find(|text| text != "new"), Some(json!("meanwhile")));
+}
+
+#[test]
+fn new_does_not_skip_what_was_sent_during_a_reconnect() {
+    let folder = crate::short_folder();
+    let agent = ScriptedAgent::new();
+    let _watcher = agent.watch_with(folder.path(), &["--new"]);
+
+    assert!(agent.serve(Vec::new).starts_with("GET /v1/broadcasts/t?new=true "));
+    assert!(agent.serve(Vec::new).starts_with("GET /v1/broadcasts/t "));
 }
 
 #[test]

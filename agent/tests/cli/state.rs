@@ -158,6 +158,13 @@ fn a_kill_leaves_all_or_none_of_several_keys() {
 }
 
 #[test]
+fn several_keys_with_a_time_to_live_are_not_stored() {
+    let folder = crate::short_folder();
+    start(folder.path(), &[]).run(&["set", "zone=a", "tier=b", "--ttl=1h"]).success();
+    assert_eq!(keys(&start(folder.path(), &[])), json!({}));
+}
+
+#[test]
 fn of_a_stored_and_a_configured_value_the_later_change_wins() {
     let folder = Folder::with("[keys]\nkept = 'old'\nedited = 'old'\nreloaded = 'old'");
     let (state, file) = (folder.0.path(), folder.file());

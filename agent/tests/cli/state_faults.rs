@@ -111,6 +111,24 @@ fn an_agent_on_a_full_disk_runs_and_says_so() {
 }
 
 #[test]
+fn a_storage_problem_is_logged_once_and_ends_without_another_write() {
+    let folder = crate::short_folder();
+    let [state, moved] = ["state", "moved"].map(|name| folder.path().join(name));
+    let mut agent = start(&state, &[]);
+    fs::rename(&state, &moved).expect("moved");
+    agent.run(&["set", "zone", "a"]).failure(1);
+    // After a reload, the agent checks its health immediately.
+    agent.process.signal("HUP");
+    agent.process.log_line("the state folder cannot be written");
+    agent.process.signal("HUP");
+    agent.process.log_line("configuration reloaded");
+
+    fs::rename(&moved, &state).expect("moved");
+    let next_change = agent.process.log_line("ready=");
+    assert!(next_change.contains("is over"), "{next_change}");
+}
+
+#[test]
 fn only_the_stored_write_waits_for_a_disk_that_hangs() {
     let probe = output(Command::new("strace").args(["-o/dev/null", "true"]));
     if !probe.is_ok_and(|probe| probe.status.success()) {

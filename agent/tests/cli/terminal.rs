@@ -95,3 +95,12 @@ fn ctrl_z_at_a_prompt_suspends_the_watch_until_fg() {
     session.press("word\n");
     while !session.screen.line().contains("got word") {}
 }
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn get_escapes_control_characters_on_a_terminal() {
+    let agent = Agent::start("a", &["--key", "k=\u{1b}[2J"]);
+    let get = r#""$PROGRAM" get k --socket "$SOCKET""#;
+    let Some(mut session) = Session::start(&agent, get) else { return };
+    session.expect_line(r"\u{1b}[2J");
+}
