@@ -14,8 +14,9 @@ use rustls::crypto::CryptoProvider;
 use rustls::{
     ClientConfig, ClientConnection, HandshakeKind, ServerConfig, ServerConnection, StreamOwned,
 };
+use tempfile::TempDir;
 
-use crate::common::{AcceptAll, Folder, Handshake, ca, days_ago, node, ring};
+use crate::common::{AcceptAll, Handshake, ca, days_ago, node, ring};
 
 const HTTP: &[&str] = &["http/1.1"];
 
@@ -322,7 +323,7 @@ async fn a_server_warns_of_each_kind_of_rejected_client_once_a_minute() {
     // the line is wanted, and that may be another test's. With two, it asks both subscribers.
     let silent = tracing_subscriber::fmt().with_max_level(tracing::level_filters::LevelFilter::OFF);
     let _second = tracing::Dispatch::new(silent.finish());
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let path = folder.path().join("log");
     let subscriber = tracing_subscriber::fmt().with_writer(std::fs::File::create(&path).unwrap());
     let _guard = tracing::subscriber::set_default(subscriber.with_ansi(false).finish());

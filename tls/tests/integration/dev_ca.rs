@@ -7,8 +7,9 @@ use chitchat_tls::{
     CaError, CaOptions, ClusterCa, IssueOptions, PeerRole, RevocationListOptions, TlsConfig,
     TlsError,
 };
+use tempfile::TempDir;
 
-use crate::common::{Folder, ca, days_ago, in_days, node, now};
+use crate::common::{ca, days_ago, in_days, node, now};
 
 #[cfg(unix)]
 fn mode(path: &std::path::Path) -> u32 {
@@ -19,7 +20,7 @@ fn mode(path: &std::path::Path) -> u32 {
 #[cfg(unix)]
 #[test]
 fn only_the_owner_may_read_keys() {
-    let (ca, folder) = (ca(), Folder::new());
+    let (ca, folder) = (ca(), TempDir::new().unwrap());
     let of_node = folder.path().join("not").join("there yet");
     let files = ca.issue("n").unwrap().write_pem_files(&of_node).unwrap();
     assert_eq!(mode(&files.key), 0o600);
@@ -39,7 +40,7 @@ fn only_the_owner_may_read_keys() {
 
 #[test]
 fn a_ca_can_be_reloaded_from_its_files() {
-    let (ca, folder) = (ca(), Folder::new());
+    let (ca, folder) = (ca(), TempDir::new().unwrap());
     ca.write_pem_files(folder.path()).unwrap();
     let again = ClusterCa::read_pem_files("c", folder.path(), CaOptions::default()).unwrap();
     assert_eq!(again.certificate(), ca.certificate());
@@ -58,7 +59,7 @@ fn a_ca_can_be_reloaded_from_its_files() {
 
 #[test]
 fn files_with_intermediate_certificates_work() {
-    let (root, folder) = (ca(), Folder::new());
+    let (root, folder) = (ca(), TempDir::new().unwrap());
     let below = root.intermediate(CaOptions::default()).unwrap();
     let files = below.issue("us").unwrap().write_pem_files(folder.path()).unwrap();
     let config = TlsConfig::from_pem_files(&files.ca, &files.cert, &files.key).unwrap();

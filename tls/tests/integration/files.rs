@@ -12,8 +12,9 @@ use chitchat_tls::{
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use rustls::pki_types::pem::{PemObject as _, SectionKind};
+use tempfile::TempDir;
 
-use crate::common::{DAY, Folder, ring};
+use crate::common::{DAY, ring};
 
 const BOM: &str = "\u{feff}";
 
@@ -30,7 +31,7 @@ fn der(name: &str) -> Vec<u8> {
     <(SectionKind, Vec<u8>)>::from_pem_file(data(name)).unwrap().1
 }
 
-fn write(folder: &Folder, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
+fn write(folder: &TempDir, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
     let path = folder.path().join(name);
     fs::write(&path, content).unwrap();
     path
@@ -73,7 +74,7 @@ fn the_lists_of_all_scopes_count() {
 
 #[test]
 fn a_list_counts_in_whichever_file_it_is() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let appended = |name| write(&folder, name, text(name) + BOM + &text("older-scope.crl"));
     assert_rejected(with_ca(appended("ca.pem")), "revoked");
     assert_rejected(files("ca.pem", appended("node.pem"), "node.key"), "revoked");
@@ -85,7 +86,7 @@ fn a_list_counts_in_whichever_file_it_is() {
 
 #[test]
 fn whatever_is_not_used_gives_a_warning() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let other_ca = text("p521.pem");
     let commented: String = other_ca.lines().flat_map(|line| ["# ", line, "\n"]).collect();
     for (appended, cause) in [
@@ -110,7 +111,7 @@ fn whatever_is_not_used_gives_a_warning() {
 
 #[test]
 fn a_reload_does_not_replace_an_appended_list_by_an_unusable_one() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let append = |list| write(&folder, "ca", text("ca.pem") + &text(list));
     let config = with_ca(append("older-scope.crl")).build().unwrap();
     append("version-1.crl");
@@ -119,7 +120,7 @@ fn a_reload_does_not_replace_an_appended_list_by_an_unusable_one() {
 
 #[test]
 fn the_development_ca_is_read_in_the_same_forms() {
-    let (folder, ca) = (Folder::new(), crate::common::ca());
+    let (folder, ca) = (TempDir::new().unwrap(), crate::common::ca());
     write(&folder, "ca.pem", [BOM, ca.certificate_pem()].concat());
     write(
         &folder,
@@ -132,14 +133,14 @@ fn the_development_ca_is_read_in_the_same_forms() {
 
 #[test]
 fn one_file_can_have_both_certificate_and_key() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let both = write(&folder, "both", text("node.key") + &text("node.pem"));
     assert_eq!(files("ca.pem", &both, &both).build().unwrap().warnings(), [""; 0]);
 }
 
 #[test]
 fn der_works_and_containers_are_named_with_their_command() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let binary = |name| write(&folder, name, der(name));
     assert_eq!(verdict(files(binary("ca.pem"), binary("node.pem"), binary("node.key"))), Ok(()));
     assert_rejected(with_ca("ca.p7b"), "openssl pkcs7 -print_certs");
@@ -196,7 +197,7 @@ fn an_intermediate_ca_for_servers_only_is_named() {
 
 #[test]
 fn a_huge_or_endless_file_is_rejected_with_the_limit() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let huge = folder.path().join("huge");
     fs::File::create(&huge).unwrap().set_len(1 << 30).unwrap();
     assert_rejected(with_ca(&huge), "limit of 16 MiB");
@@ -243,7 +244,7 @@ impl Form {
 
 /// Everything that a node loads from files whose sections `save` has written.
 fn loaded(mut save: impl FnMut(&str) -> Vec<u8>) -> String {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let mut cat = |names: &[&str]| {
         write(&folder, names[0], names.iter().flat_map(|name| save(name)).collect::<Vec<u8>>())
     };
@@ -283,7 +284,7 @@ proptest! {
 
     #[test]
     fn a_damaged_certificate_is_rejected_in_words(at: prop::sample::Index, flipped in 1..=255_u8) {
-        let folder = Folder::new();
+        let folder = TempDir::new().unwrap();
         let mut certificate = read_certificates(data("node.pem")).unwrap()[0].to_vec();
         *at.get_mut(&mut certificate) ^= flipped;
         let error = verdict(files("ca.pem", write(&folder, "cert", certificate), "node.key"));

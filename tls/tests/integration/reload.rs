@@ -10,20 +10,21 @@ use chitchat_tls::{
     ClusterCa, CredentialsEvent, IssueOptions, NodeTls, PeerRole, PemFiles, RevocationListOptions,
     TlsConfig, TlsConfigBuilder, TlsError, TlsMaterial,
 };
+use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use crate::common::{DAY, Folder, ca, days_ago, in_days, next_event, now};
+use crate::common::{DAY, ca, days_ago, in_days, next_event, now};
 
 /// Node "us" of cluster "c", whose credentials are in files.
 struct OnDisk {
     ca: ClusterCa,
-    folder: Folder,
+    folder: TempDir,
     files: PemFiles,
 }
 
 impl OnDisk {
     fn new() -> OnDisk {
-        let (ca, folder) = (ca(), Folder::new());
+        let (ca, folder) = (ca(), TempDir::new().unwrap());
         let files = ca.issue("us").unwrap().write_pem_files(folder.path()).unwrap();
         OnDisk { ca, folder, files }
     }
@@ -193,7 +194,7 @@ fn der_is_updated_and_files_are_reloaded_and_not_the_other_way_round() {
     // A reload of files keeps the lists that were set last.
     let disk = OnDisk::new();
     assert_eq!(disk.config().update(own.material()), Err(TlsError::FromFiles));
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let file = folder.path().join("crl.pem");
     ca.revoke(&[]).unwrap().write_pem_file(&file).unwrap();
     let config = own.tls_config_builder().crl_files([&file]).build().unwrap();
@@ -312,7 +313,7 @@ async fn credentials_replaced_before_the_node_starts_are_still_reported() {
 #[cfg(unix)]
 #[tokio::test(start_paused = true)]
 async fn a_swapped_link_is_noticed() {
-    let (ca, folder) = (ca(), Folder::new());
+    let (ca, folder) = (ca(), TempDir::new().unwrap());
     let folder = folder.path();
     for version in ["one", "two"] {
         ca.issue("us").unwrap().write_pem_files(folder.join(version)).unwrap();

@@ -7,8 +7,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use chitchat_tls::{
     CaOptions, ClusterCa, CredentialsEvent, NodeTls, PeerRole, TlsConfig, TlsError, generate_secret,
 };
+use tempfile::TempDir;
 
-use crate::common::{DAY, Folder, Handshake, next_event, now, ring};
+use crate::common::{DAY, Handshake, next_event, now, ring};
 
 /// The bytes 128 to 159.
 const HEX: &str = "808182838485868788898a8b8c8d8e8f909192939495969798999a9b9c9d9e9f";
@@ -120,7 +121,7 @@ fn a_secret_is_never_printed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_secret_file_is_reloaded_and_its_first_line_issues() {
-    let folder = Folder::new();
+    let folder = TempDir::new().unwrap();
     let (file, new) = (folder.path().join("secret"), generate_secret().unwrap());
     fs::write(&file, HEX).unwrap();
     let us = TlsConfig::builder().secret_file(&file).build().unwrap().bind("c", "us").unwrap();
@@ -169,7 +170,7 @@ const WRAPPED: [&str; 2] = [
 #[test]
 fn the_error_names_what_an_encoder_has_done_to_a_good_secret() {
     let error = |text: &[u8]| {
-        let folder = Folder::new();
+        let folder = TempDir::new().unwrap();
         fs::write(folder.path().join("secret"), text).unwrap();
         let built = TlsConfig::builder().secret_file(folder.path().join("secret")).build();
         let error = built.unwrap_err().to_string();

@@ -1,10 +1,8 @@
-//! Helpers for all tests: in-memory handshakes and temporary folders.
+//! Helpers for all tests: certificates and in-memory handshakes.
 
 #![allow(dead_code)] // Not every test uses everything.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 use chitchat_tls::{ClusterCa, NodeTls};
@@ -110,30 +108,6 @@ fn feed<D: SideData>(
         if outcome.is_err() {
             return;
         }
-    }
-}
-
-/// A folder that is removed on drop.
-pub(crate) struct Folder(PathBuf);
-
-impl Folder {
-    pub(crate) fn new() -> Folder {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("chitchat-tls-{}-{count}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).unwrap();
-        Folder(path)
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
