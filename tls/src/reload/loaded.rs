@@ -68,8 +68,13 @@ impl Loaded {
 
         let mut cas = ChainVerifier::new(&trust_anchors, settings)?;
         cas.crl_required = settings.crl_required;
+
+        let mut of_other_keys = Vec::new();
         for list in &crls {
-            cas.add_list(list)?;
+            match cas.add_list(list) {
+                Err(RevocationListError::NotSigned { .. }) => of_other_keys.push(list),
+                result => result?,
+            }
         }
 
         let mut unusable_list = None;
@@ -79,6 +84,12 @@ impl Loaded {
                 warnings.insert(format!("a list in {} revokes nothing: {error}", path.display()));
                 unusable_list = Some(error);
             }
+        }
+
+        // Appended lists are not retried. Clusters can run while such a list is skipped, and
+        // applying it could change whom they accept.
+        for list in of_other_keys {
+            cas.add_list_of_other_key(list, &trust_anchors)?;
         }
 
         if has_ca && cas.crl_required && cas.lists.is_empty() {

@@ -122,6 +122,19 @@ pub(crate) fn statuses(
     hierarchy.links.iter().enumerate().map(status).collect()
 }
 
+/// Returns whether an anchor is an intermediate CA whose issuer is among `anchors`.
+pub(crate) fn has_issuer(
+    certificate: &CertificateDer<'_>,
+    anchor: &TrustAnchor<'_>,
+    anchors: &[TrustAnchor<'_>],
+    provider: &CryptoProvider,
+) -> bool {
+    let no_lists = RevocationLists::default();
+    parse(certificate)
+        .and_then(|certificate| Link::find(&certificate, anchor, anchors, &no_lists, provider))
+        .is_some_and(|link| !link.issuers.is_empty())
+}
+
 /// An anchor's relation to the CA that issued it.
 #[derive(Default)]
 struct Link {

@@ -89,6 +89,19 @@ impl ChainVerifier {
         self.lists.add(der, &self.anchors, &self.provider)
     }
 
+    /// Adds a list that no anchor of its name has signed, if that CA may have another key.
+    ///
+    /// Call it after adding the other lists, with the same `cas` as for [`new`](Self::new).
+    pub(crate) fn add_list_of_other_key(
+        &mut self,
+        der: &[u8],
+        cas: &[CertificateDer<'_>],
+    ) -> Result<(), RevocationListError> {
+        self.lists.add_for_other_key(der, &self.anchors, |index| {
+            anchors::has_issuer(&cas[index], &self.anchors[index], &self.anchors, &self.provider)
+        })
+    }
+
     /// Applies the revocation lists to the anchors themselves.
     ///
     /// Call it after adding the last list, with the same `cas` as for [`new`](Self::new).
@@ -150,7 +163,7 @@ impl ChainVerifier {
             self.path(&end_entity, intermediates, role, now, self.revocation_options(lists))
         };
 
-        let lists = if self.lists.has_ambiguous_issuers() {
+        let lists = if self.lists.depend_on_path() {
             // Only the keys on the path can tell which lists apply.
             self.lists.for_path(&find_path(&[])?, &self.provider)
         } else {

@@ -5,14 +5,15 @@
 //! distribution point).
 //!
 //! An anchor's list is verified when it is loaded. The list of any other CA can only be verified
-//! once a path supplies that CA's key.
+//! once a path supplies that CA's key. That includes the list of an intermediate CA that is an
+//! anchor with one key, but has signed the list with another.
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{SubjectPublicKeyInfoDer, TrustAnchor};
-use webpki::{CertRevocationList, OwnedCertRevocationList, VerifiedPath};
+use webpki::{Cert, CertRevocationList, OwnedCertRevocationList, VerifiedPath};
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer as _;
@@ -86,6 +87,10 @@ struct List {
 pub(crate) struct RevocationLists {
     /// Sorted newest first, because webpki uses the first one that matches.
     lists: Vec<List>,
+    /// Lists that name an anchor, but that another key has signed, sorted newest first. On a path
+    /// with that key, they apply instead of the anchor's. Older ones are kept, since any may be
+    /// forged.
+    alternatives: Vec<List>,
     /// Whether several keys share an issuer's name, so that the name does not identify the list.
     has_ambiguous_issuers: bool,
 }
@@ -114,17 +119,55 @@ impl RevocationLists {
         Ok(())
     }
 
+    /// Adds a list that names an anchor, but may be signed by an earlier or later key of that CA.
+    ///
+    /// Each anchor of that name must have a trusted issuer, which can certify other keys. It must
+    /// also have its own list already, so that an unverified one can never replace that.
+    pub(crate) fn add_for_other_key(
+        &mut self,
+        der: &[u8],
+        anchors: &[TrustAnchor<'_>],
+        has_trusted_issuer: impl Fn(usize) -> bool,
+    ) -> Result<(), RevocationListError> {
+        let list = List::parse(der)?;
+
+        for (index, anchor) in anchors.iter().enumerate() {
+            if *anchor.subject != *list.crl.issuer() {
+                continue;
+            }
+
+            let own = self.of_anchor(anchor).find(|own| own.same_name_and_scope(&list));
+            let may_be_of_other_key =
+                own.is_some_and(|own| list.key_id.is_none() || list.key_id != own.key_id);
+            if !(may_be_of_other_key && has_trusted_issuer(index)) {
+                return Err(RevocationListError::NotSigned { issuer: list.info.issuer });
+            }
+        }
+
+        let at = self.alternatives.partition_point(|other| !list.is_newer_than(other));
+        self.alternatives.insert(at, list);
+        Ok(())
+    }
+
+    /// Returns the lists that an anchor has signed.
+    fn of_anchor(&self, anchor: &TrustAnchor<'_>) -> impl Iterator<Item = &List> {
+        let key = Some(webpki::spki_for_anchor(anchor));
+        let name = anchor.subject.as_ref();
+        self.lists.iter().filter(move |list| list.anchor_key == key && list.crl.issuer() == name)
+    }
+
+    /// Returns a list and its alternatives. The first that a path's issuer has signed applies.
+    fn candidates<'a>(&'a self, list: &'a List) -> impl Iterator<Item = &'a List> {
+        let alternatives = self.alternatives.iter().filter(|other| other.same_name_and_scope(list));
+        std::iter::once(list).chain(alternatives)
+    }
+
     /// Returns whether any list revokes a certificate on the path.
     ///
     /// webpki reads only the first list whose scope matches. Checking all of them is safe, because
     /// an issuer's serial numbers are unique across its scopes.
     pub(crate) fn revokes(&self, path: &VerifiedPath<'_>, provider: &CryptoProvider) -> bool {
-        let certificates =
-            std::iter::once(&**path.end_entity()).chain(path.intermediate_certificates());
-        let issuer_keys = path.intermediate_certificates().map(|ca| ca.subject_public_key_info());
-        let issuer_keys = issuer_keys.chain([webpki::spki_for_anchor(path.anchor())]);
-
-        certificates.zip(issuer_keys).any(|(certificate, issuer_key)| {
+        with_issuer_keys(path).any(|(certificate, issuer_key)| {
             self.is_revoked(certificate.issuer(), certificate.serial(), &issuer_key, provider)
         })
     }
@@ -137,9 +180,14 @@ impl RevocationLists {
         issuer_key: &SubjectPublicKeyInfoDer<'_>,
         provider: &CryptoProvider,
     ) -> bool {
-        self.lists.iter().any(|list| {
-            list.contains(issuer_name, serial) && list.is_signed_by(issuer_key, provider)
-        })
+        let has_serial = |list: &List| list.contains(issuer_name, serial);
+        let is_genuine = |list: &&List| list.is_signed_by(issuer_key, provider);
+
+        // Looking for the serial number first spares most certificates the signature checks.
+        self.lists
+            .iter()
+            .filter(|list| self.candidates(list).any(has_serial))
+            .any(|list| self.candidates(list).find(is_genuine).is_some_and(has_serial))
     }
 
     /// Returns whether a list under this name has a serial number, without checking who signed it.
@@ -151,13 +199,19 @@ impl RevocationLists {
         self.lists.is_empty()
     }
 
+    /// Describes the newest list of each issuer, key and scope.
     pub(crate) fn infos(&self) -> impl Iterator<Item = &RevocationListInfo> {
-        self.lists.iter().map(|list| &list.info)
+        let of_other_keys = self.alternatives.iter().enumerate().filter_map(|(at, list)| {
+            let is_superseded =
+                self.alternatives[..at].iter().any(|newer| newer.is_same_series(list));
+            (!is_superseded).then_some(list)
+        });
+        self.lists.iter().chain(of_other_keys).map(|list| &list.info)
     }
 
     /// Returns whether lists must be selected with [`for_path`](Self::for_path).
-    pub(crate) fn has_ambiguous_issuers(&self) -> bool {
-        self.has_ambiguous_issuers
+    pub(crate) fn depend_on_path(&self) -> bool {
+        self.has_ambiguous_issuers || !self.alternatives.is_empty()
     }
 
     pub(crate) fn all(&self) -> Vec<&CertRevocationList<'static>> {
@@ -174,25 +228,53 @@ impl RevocationLists {
         path: &VerifiedPath<'_>,
         provider: &CryptoProvider,
     ) -> Vec<&CertRevocationList<'static>> {
-        let mut keys = vec![webpki::spki_for_anchor(path.anchor())];
-        for intermediate in path.intermediate_certificates() {
-            keys.push(intermediate.subject_public_key_info());
+        let lists: Vec<&List> =
+            self.lists.iter().map(|list| self.candidate_for(list, path, provider)).collect();
+        if !self.has_ambiguous_issuers {
+            return lists.iter().map(|list| &list.crl).collect();
         }
 
+        let keys: Vec<_> = with_issuer_keys(path).map(|(_, key)| key).collect();
         let signed_on_path = |list: &List| keys.iter().any(|key| list.is_signed_by(key, provider));
-        let has_signed_alternative = |list: &List| {
-            self.lists.iter().any(|other| other.same_name_and_scope(list) && signed_on_path(other))
+        let has_signed_namesake = |list: &List| {
+            lists.iter().any(|other| other.same_name_and_scope(list) && signed_on_path(other))
         };
 
-        let kept = self.lists.iter().filter(|list| match &list.anchor_key {
+        let kept = lists.iter().filter(|list| match &list.anchor_key {
             Some(key) => keys.contains(key),
             // A list of an intermediate CA is omitted only if another one was signed by an issuer
             // in this chain. A list that no issuer has signed stays, and webpki rejects the chain.
             // Otherwise a forged list would have the same effect as none.
-            None => signed_on_path(list) || !has_signed_alternative(list),
+            None => signed_on_path(list) || !has_signed_namesake(list),
         });
         kept.map(|list| &list.crl).collect()
     }
+
+    /// Chooses between a list and its alternatives.
+    ///
+    /// If the path's issuer has signed none, an unverified one makes webpki reject the chain.
+    fn candidate_for<'a>(
+        &'a self,
+        list: &'a List,
+        path: &VerifiedPath<'_>,
+        provider: &CryptoProvider,
+    ) -> &'a List {
+        let Some(unverified) = self.candidates(list).nth(1) else { return list };
+        let issued = with_issuer_keys(path).find(|(cert, _)| cert.issuer() == list.crl.issuer());
+        let Some((_, key)) = issued else { return list };
+
+        self.candidates(list).find(|it| it.is_signed_by(&key, provider)).unwrap_or(unverified)
+    }
+}
+
+/// Returns each certificate on a path, with the key of its issuer.
+fn with_issuer_keys<'a>(
+    path: &'a VerifiedPath<'a>,
+) -> impl Iterator<Item = (&'a Cert<'a>, SubjectPublicKeyInfoDer<'static>)> {
+    let certificates =
+        std::iter::once(&**path.end_entity()).chain(path.intermediate_certificates());
+    let issuer_keys = path.intermediate_certificates().map(|ca| ca.subject_public_key_info());
+    certificates.zip(issuer_keys.chain([webpki::spki_for_anchor(path.anchor())]))
 }
 
 impl List {

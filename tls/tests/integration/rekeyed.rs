@@ -1,0 +1,179 @@
+//! Revocation lists of an intermediate CA that has received a new key under its old name.
+
+use std::fs;
+
+use chitchat_tls::{
+    CaOptions, ClusterCa, NodeCertificate, PeerRole, RevocationListError, RevocationListOptions,
+    TlsConfig, TlsError, TlsMaterial,
+};
+use rustls::pki_types::CertificateRevocationListDer;
+use tempfile::TempDir;
+
+use crate::common::{ca, now};
+
+type List = CertificateRevocationListDer<'static>;
+
+/// One key of the intermediate CA, and two of its nodes.
+struct Issuer {
+    ca: ClusterCa,
+    good: NodeCertificate,
+    bad: NodeCertificate,
+}
+
+impl Issuer {
+    fn below(root: &ClusterCa) -> Issuer {
+        let ca = root.intermediate(CaOptions::default().common_name("issuing")).unwrap();
+        let [good, bad] = ["good", "bad"].map(|id| ca.issue(id).unwrap());
+        Issuer { ca, good, bad }
+    }
+
+    fn numbered_list(&self, number: u64, revoked: &NodeCertificate) -> List {
+        let options = RevocationListOptions::default().number(number);
+        self.ca.revoke_with(&[revoked], options).unwrap().der().clone()
+    }
+
+    fn list(&self) -> List {
+        self.numbered_list(5, &self.bad)
+    }
+
+    /// Returns a newer list with this key's identifier, but an invalid signature.
+    fn forged_list(&self) -> List {
+        let mut der = self.numbered_list(9, &self.good).to_vec();
+        *der.last_mut().unwrap() ^= 1;
+        der.into()
+    }
+
+    /// Returns how a node treats `good` and `bad`.
+    fn verdicts(&self, config: &TlsConfig) -> [&'static str; 2] {
+        let us = config.bind_unchecked("c", "us").unwrap().current();
+        [&self.good, &self.bad].map(|peer| {
+            let verdict = us.authorize(peer.chain(), PeerRole::Dialler, now(), None);
+            verdict.map_or_else(|error| error.kind(), |_| "accepted")
+        })
+    }
+}
+
+const LIST_APPLIES: [&str; 2] = ["accepted", "revoked"];
+
+fn hierarchy<const KEYS: usize>() -> (ClusterCa, [Issuer; KEYS]) {
+    let root = ca();
+    let issuers = std::array::from_fn(|_| Issuer::below(&root));
+    (root, issuers)
+}
+
+fn material(file: &[&ClusterCa], lists: &[List]) -> TlsMaterial {
+    let own = file[0].issue("us").unwrap();
+    let anchors = file.iter().map(|ca| ca.certificate().clone()).collect();
+    TlsMaterial::new(anchors, own.chain().to_vec(), own.private_key()).with_crls(lists.to_vec())
+}
+
+fn load(file: &[&ClusterCa], lists: &[List]) -> Result<TlsConfig, TlsError> {
+    TlsConfig::builder().der(material(file, lists)).build()
+}
+
+/// Loads a CA file to which the lists of `issuers` are appended.
+fn load_appended(file: &[&ClusterCa], issuers: &[&Issuer]) -> TlsConfig {
+    let mut content: String = file.iter().map(|ca| ca.certificate_pem()).collect();
+    for issuer in issuers {
+        content.push_str(issuer.ca.revoke(&[&issuer.bad]).unwrap().pem());
+    }
+
+    let directory = TempDir::new().unwrap();
+    let files = file[0].issue("us").unwrap().write_pem_files(&directory).unwrap();
+    fs::write(&files.ca, content).unwrap();
+    TlsConfig::from_pem_files(files.ca, files.cert, files.key).unwrap()
+}
+
+fn is_not_signed<T>(result: Result<T, TlsError>) -> bool {
+    matches!(result, Err(TlsError::RevocationList(RevocationListError::NotSigned { .. })))
+}
+
+#[test]
+fn the_lists_of_both_keys_apply_whichever_are_in_the_ca_file() {
+    let (root, [old, new]) = hierarchy();
+    let superseded = old.numbered_list(4, &old.good);
+    let mut lists = [superseded, old.list(), new.list(), root.revoke(&[]).unwrap().der().clone()];
+
+    for file in [&[&root][..], &[&new.ca, &root], &[&root, &old.ca], &[&root, &old.ca, &new.ca]] {
+        for is_required in [false, false, true, true] {
+            lists.reverse();
+            let builder = TlsConfig::builder().der(material(file, &lists));
+            let config = builder.crl_required(is_required).build().unwrap();
+
+            assert_eq!([old.verdicts(&config), new.verdicts(&config)], [LIST_APPLIES; 2]);
+            assert_eq!(config.warnings(), [""; 0]);
+            assert_eq!(config.bind("c", "us").unwrap().current().revocation_lists().count(), 3);
+        }
+    }
+}
+
+#[test]
+fn an_appended_list_applies_only_if_its_key_is_in_the_ca_file_too() {
+    let (root, [old, new]) = hierarchy();
+    let config = load_appended(&[&root, &new.ca], &[&old, &new]);
+    assert_eq!(old.verdicts(&config), ["bad_signature"; 2]);
+    assert!(config.warnings()[0].contains("revokes nothing"));
+
+    let config = load_appended(&[&root, &old.ca, &new.ca], &[&old, &new]);
+    assert_eq!([old.verdicts(&config), new.verdicts(&config)], [LIST_APPLIES; 2]);
+    assert_eq!(config.warnings(), [""; 0]);
+}
+
+#[test]
+fn an_appended_list_of_an_unknown_key_locks_nobody_out() {
+    let (root, [unknown, without_list, old, new]) = hierarchy();
+
+    for config in [
+        load_appended(&[&root, &without_list.ca], &[&unknown]),
+        load_appended(&[&root, &old.ca, &new.ca], &[&unknown, &old, &new]),
+    ] {
+        assert_eq!(without_list.verdicts(&config), ["accepted"; 2]);
+        assert!(config.warnings()[0].contains("revokes nothing"));
+    }
+}
+
+#[test]
+fn a_forged_list_neither_revokes_a_node_nor_supersedes_a_genuine_list() {
+    let (root, [old, new]) = hierarchy();
+    let mut lists = [old.list(), new.list(), old.forged_list(), old.numbered_list(4, &old.good)];
+
+    for _ in 0..lists.len() {
+        lists.rotate_left(1);
+        let config = load(&[&root, &new.ca], &lists).unwrap();
+        assert_eq!([old.verdicts(&config), new.verdicts(&config)], [LIST_APPLIES; 2]);
+    }
+}
+
+#[test]
+fn a_forged_list_in_place_of_the_old_keys_list_readmits_nobody() {
+    let (root, [old, new, newest]) = hierarchy();
+    let lists = [old.forged_list(), new.list(), newest.list()];
+
+    for file in [&[&root, &new.ca][..], &[&root, &new.ca, &newest.ca]] {
+        let config = load(file, &lists).unwrap();
+        assert_eq!(old.verdicts(&config), ["bad_signature"; 2]);
+        assert_eq!(new.verdicts(&config), LIST_APPLIES);
+    }
+}
+
+#[test]
+fn a_reload_does_not_replace_the_list_of_a_trusted_ca_with_an_unverified_one() {
+    let (root, [unknown, old, new]) = hierarchy();
+    let file = [&root, &old.ca, &new.ca];
+    let config = load(&file, &[old.list(), new.list()]).unwrap();
+
+    for lists in [
+        vec![unknown.list()],
+        vec![old.list(), unknown.list()],
+        vec![old.list(), new.list(), new.forged_list()],
+    ] {
+        assert!(is_not_signed(config.update(material(&file, &lists))));
+        assert_eq!(new.verdicts(&config), LIST_APPLIES);
+    }
+}
+
+#[test]
+fn the_list_of_another_key_is_rejected_if_the_cas_issuer_is_not_trusted() {
+    let (_, [old, new]) = hierarchy();
+    assert!(is_not_signed(load(&[&new.ca, &ca()], &[old.list(), new.list()])));
+}
