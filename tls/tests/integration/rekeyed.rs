@@ -9,7 +9,7 @@ use chitchat_tls::{
 use rustls::pki_types::CertificateRevocationListDer;
 use tempfile::TempDir;
 
-use crate::common::{ca, now};
+use crate::common::{ca, in_days, now};
 
 type List = CertificateRevocationListDer<'static>;
 
@@ -176,4 +176,28 @@ fn a_reload_does_not_replace_the_list_of_a_trusted_ca_with_an_unverified_one() {
 fn the_list_of_another_key_is_rejected_if_the_cas_issuer_is_not_trusted() {
     let (_, [old, new]) = hierarchy();
     assert!(is_not_signed(load(&[&new.ca, &ca()], &[old.list(), new.list()])));
+}
+
+/// Loading it would drop its revocations silently, because it is no alternative to any list.
+#[test]
+fn the_list_of_another_key_is_rejected_if_it_has_another_scope() {
+    let (root, [old, new]) = hierarchy();
+    let uris = vec!["http://example.org/old.crl".to_owned()];
+    let params = rcgen::CertificateRevocationListParams {
+        this_update: now().into(),
+        next_update: in_days(1).into(),
+        crl_number: 1.into(),
+        issuing_distribution_point: Some(rcgen::CrlIssuingDistributionPoint {
+            distribution_point: rcgen::CrlDistributionPoint { uris },
+            scope: None,
+        }),
+        revoked_certs: Vec::new(),
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    let key = rcgen::KeyPair::from_pem(&old.ca.key_pem()).unwrap();
+    let signer = rcgen::Issuer::from_ca_cert_der(old.ca.certificate(), key).unwrap();
+    let lists = [params.signed_by(&signer).unwrap().into(), old.list(), new.list()];
+
+    assert!(is_not_signed(load(&[&root, &new.ca], &lists)));
+    load(&[&root, &old.ca, &new.ca], &lists).unwrap();
 }
