@@ -38,6 +38,7 @@
 
 mod broadcast;
 mod condition;
+mod rfc3339;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -528,25 +529,4 @@ pub struct Targets {
 pub struct Error {
     /// What is wrong, and how to fix it if possible.
     pub error: String,
-}
-
-/// Serializes times like `2026-12-17T08:30:00.250Z`.
-mod rfc3339 {
-    use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-    use serde::de::Error as _;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    /// The end of the year 9999, in seconds since 1970: the latest time in this format.
-    const END: Duration = Duration::from_secs(253_402_300_799);
-
-    pub(super) fn serialize<S: Serializer>(at: &SystemTime, to: S) -> Result<S::Ok, S::Error> {
-        let at = (*at).clamp(UNIX_EPOCH, UNIX_EPOCH + END);
-        to.collect_str(&humantime::format_rfc3339_millis(at))
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SystemTime, D::Error> {
-        let text = String::deserialize(from)?;
-        humantime::parse_rfc3339(&text).map_err(D::Error::custom)
-    }
 }

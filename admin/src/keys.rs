@@ -184,7 +184,7 @@ pub(crate) fn ttl(mut parameters: Parameters) -> Result<Option<Duration>, ErrorR
     let ttl = parameters.take_one("ttl")?;
     parameters.end("ttl")?;
     ttl.map(|text| {
-        let duration = humantime::parse_duration(&text);
+        let duration = crate::duration::parse(&text);
         duration.map_err(|error| {
             ErrorResponse::bad_request(format!(
                 "ttl={text}: {error}; use a duration such as ttl=30s"

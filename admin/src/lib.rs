@@ -19,6 +19,7 @@ mod broadcasts;
 mod checkup;
 mod connections;
 mod control;
+mod duration;
 mod error_response;
 #[doc(hidden)]
 pub mod headers;

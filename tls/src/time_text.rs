@@ -3,18 +3,22 @@
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use x509_parser::time::ASN1Time;
+
 /// Formats a time like `2031-01-31 12:00:00 UTC`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Utc(pub(crate) SystemTime);
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // humantime formats the years 1970 to 9999.
-        if !(UNIX_EPOCH..=crate::secret::never()).contains(&self.0) {
+        let seconds = self.0.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
+        let time = seconds.and_then(|it| ASN1Time::from_timestamp(it.try_into().ok()?).ok());
+        let Some(time) = time.map(|time| time.to_datetime()) else {
             return f.write_str("a time out of range");
-        }
-        let text = humantime::format_rfc3339_seconds(self.0).to_string();
-        f.write_str(&text.replace('T', " ").replace('Z', " UTC"))
+        };
+
+        let (hour, minute, second) = time.to_hms();
+        write!(f, "{} {hour:02}:{minute:02}:{second:02} UTC", time.date())
     }
 }
 
@@ -29,6 +33,7 @@ mod tests {
         assert_eq!(Utc(UNIX_EPOCH).to_string(), "1970-01-01 00:00:00 UTC");
         let later = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
         assert_eq!(Utc(later).to_string(), "2023-11-14 22:13:20 UTC");
+        assert_eq!(Utc(crate::secret::never()).to_string(), "9999-12-31 23:59:59 UTC");
         // Windows has no times after the year 30828.
         let never = UNIX_EPOCH + Duration::from_secs(if cfg!(windows) { 1 << 39 } else { 1 << 60 });
         assert_eq!(Utc(never).to_string(), "a time out of range");
