@@ -129,7 +129,7 @@ impl TlsConfigBuilder {
     /// Sets whether every issuer in a peer's chain must have a revocation list.
     ///
     /// If enabled, every CA and intermediate CA needs a list, even an empty one. Shared secrets
-    /// need none.
+    /// need none. A trusted CA without a list causes a [warning](TlsConfig::warnings).
     ///
     /// Default: `false`, so that adding a list for one CA does not exclude the nodes of others.
     pub fn crl_required(mut self, required: bool) -> Self {

@@ -224,11 +224,17 @@ impl TlsConfig {
 
     /// Returns warnings about credentials that may give less protection than intended.
     ///
-    /// An example is a section of a file that is ignored. Each warning has a remedy, and is also
-    /// logged when it first applies.
+    /// Examples are a section of a file that is ignored, and a revocation list that is outdated at
+    /// the time of the call. Each warning has a remedy. A running node reports an outdated list
+    /// [daily](crate::CredentialsEvent::StaleRevocationList), and the other warnings are logged
+    /// when they first apply.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.inner.current().warnings.iter().cloned().collect()
+        let loaded = self.inner.current();
+        let now = SystemTime::now();
+
+        let outdated = loaded.cas.lists.infos().filter_map(|list| list.warning(now));
+        loaded.warnings.iter().cloned().chain(outdated).collect()
     }
 
     /// Returns the earliest expiry in this node's certificate chain.

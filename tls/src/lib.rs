@@ -73,8 +73,9 @@
 //! each change, transports verify the peers of their open connections again.
 //!
 //! To replace a CA, first add the new one to the trusted CAs of all nodes, then issue new
-//! certificates, and finally remove the old CA. A node rejects any change that would make it
-//! distrust its own certificate, and keeps using its previous credentials.
+//! certificates, and finally remove the old CA. Add and remove each CA's revocation list together
+//! with the CA. A node rejects any change that would make it distrust its own certificate, and
+//! keeps using its previous credentials.
 //!
 //! # Revocation
 //!

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use chitchat::tls::{ClusterCa, IssueOptions};
+use chitchat::tls::{CaOptions, ClusterCa, IssueOptions};
 use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::wait::block_until;
 use serde_json::Value;
@@ -46,7 +46,15 @@ struct Member {
 
 impl Member {
     fn start(id: &'static str, transport: &str, secret: &str, seed: Option<&Member>) -> Member {
-        let folder = folder_with(SECRET_FILE, secret);
+        Member::start_in(folder_with(SECRET_FILE, secret), id, transport, seed)
+    }
+
+    fn start_in(
+        folder: TempDir,
+        id: &'static str,
+        transport: &str,
+        seed: Option<&Member>,
+    ) -> Member {
         let mut command = agent(folder.path(), id);
         command.args(["--transport", transport, "--key", "role=indexer", "--state-dir", "state"]);
         command.args(seed.iter().flat_map(|seed| ["--seeds", &seed.addr]));
@@ -87,8 +95,12 @@ struct Cluster {
 
 impl Cluster {
     fn start(transport: &str, secret: &str) -> Cluster {
-        let a = Member::start("a", transport, secret, None);
-        let [b, c] = ["b", "c"].map(|id| Member::start(id, transport, secret, Some(&a)));
+        Cluster::start_with(|id, seed| Member::start(id, transport, secret, seed))
+    }
+
+    fn start_with(start: impl Fn(&'static str, Option<&Member>) -> Member) -> Cluster {
+        let a = start("a", None);
+        let [b, c] = ["b", "c"].map(|id| start(id, Some(&a)));
         let members = [a, b, c];
         let watchers = members.each_ref().map(|member| {
             members.iter().for_each(|owner| member.until_it_reads(owner.id, "role", "indexer"));
@@ -101,10 +113,16 @@ impl Cluster {
 
     /// Changes a file on one member after the other, and waits for what the live page shows.
     fn roll_out(&mut self, file: &str, content: &[&str]) {
+        self.roll_out_with(|member| {
+            fs::write(member.folder.path().join(file), content.concat()).expect("written");
+        });
+    }
+
+    fn roll_out_with(&mut self, change_files: impl Fn(&Member)) {
         for at in 0..self.members.len() {
             let member = &self.members[at];
             let before = member.certificate_of(member.id);
-            fs::write(member.folder.path().join(file), content.concat()).expect("written");
+            change_files(member);
             member.process.signal("HUP");
             block_until("all see the new certificate", || {
                 self.members.iter().all(|reader| reader.certificate_of(member.id) != before)
@@ -182,6 +200,72 @@ fn a_move_from_a_secret_to_a_ca_loses_no_member_and_no_key() {
         cluster.roll_out("config", &[CA, CERTIFICATE]);
         cluster.assert_excludes(transport, &secret);
     }
+}
+
+/// Writes the CA file, and a file with the revocation lists of `with_list`.
+fn trust(directory: &TempDir, cas: &[&ClusterCa], with_list: &[&ClusterCa]) {
+    let certificates: String = cas.iter().map(|ca| ca.certificate_pem()).collect();
+    let list = |ca: &&ClusterCa| ca.revoke(&[]).expect("a list").pem().to_owned();
+    let lists: String = with_list.iter().map(list).collect();
+
+    fs::write(directory.path().join("trusted.pem"), certificates).expect("written");
+    fs::write(directory.path().join("crl.pem"), lists).expect("written");
+}
+
+fn issue(directory: &TempDir, ca: &ClusterCa, id: &str) {
+    ca.issue(id).expect("issued").write_pem_files(directory).expect("written");
+}
+
+fn directory_with_required_list(ca: &ClusterCa, id: &str) -> TempDir {
+    let lists = "tls.ca = 'trusted.pem'\ntls.crls = ['crl.pem']\ntls.crl_required = true\n";
+    let directory = folder_with(&[CERTIFICATE, lists].concat(), "");
+    issue(&directory, ca, id);
+    trust(&directory, &[ca], &[ca]);
+    directory
+}
+
+fn named_ca(name: &str) -> ClusterCa {
+    ClusterCa::generate_with("test", CaOptions::default().common_name(name)).expect("a CA")
+}
+
+#[test]
+fn replacing_a_ca_with_required_lists_loses_no_member_and_no_key() {
+    for new_name in quick_or_full(vec!["CA"], vec!["CA", "next"]) {
+        let [old, new] = ["CA", new_name].map(named_ca);
+        let mut cluster = Cluster::start_with(|id, seed| {
+            Member::start_in(directory_with_required_list(&old, id), id, "quic", seed)
+        });
+
+        cluster.roll_out_with(|member| trust(&member.folder, &[&old, &new], &[&old, &new]));
+        cluster.roll_out_with(|member| issue(&member.folder, &new, member.id));
+        cluster.roll_out_with(|member| trust(&member.folder, &[&new], &[&new]));
+
+        let [seed, _other, mut stopped] = cluster.members;
+        stopped.process.signal("TERM");
+        assert_eq!(stopped.process.wait(), Some(0));
+        let restarted = Member::start_in(stopped.folder, stopped.id, "quic", Some(&seed));
+        restarted.until_it_reads(seed.id, "step", &cluster.writes.to_string());
+    }
+}
+
+#[test]
+fn a_list_that_is_forgotten_while_replacing_a_ca_is_reported() {
+    const MISSING: &str = "revocation lists are required, but the trusted CA";
+    let [old, new] = ["CA", "CA"].map(named_ca);
+    let mut member = Member::start_in(directory_with_required_list(&old, "a"), "a", "quic", None);
+
+    trust(&member.folder, &[&old, &new], &[&old]);
+    member.process.signal("HUP");
+    member.process.log_line(MISSING);
+    let checked = run(agent(member.folder.path(), "a").arg("--check"));
+    assert!(checked.code == Some(0) && checked.err.contains(MISSING), "{checked:?}");
+    let doctor = member.run(&["doctor", "--json"]);
+    assert!(doctor.out.contains(MISSING), "{doctor:?}");
+
+    issue(&member.folder, &new, "a");
+    trust(&member.folder, &[&new], &[&old, &new]);
+    member.process.signal("HUP");
+    member.process.log_line("if you have removed an old CA, remove its list too");
 }
 
 #[test]

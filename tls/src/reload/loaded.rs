@@ -98,6 +98,9 @@ impl Loaded {
         cas.revoke_anchors(&trust_anchors);
 
         warnings.extend(cas.anchor_infos.iter().filter_map(AnchorInfo::warning));
+        if cas.crl_required {
+            warnings.extend(cas.anchors_without_list().map(AnchorInfo::missing_list_warning));
+        }
         warnings.extend(non_ca_warning(&trust_anchors));
         warnings.extend(settings.template.warning());
         let has_ca_settings = has_ca || cas.crl_required || !cas.lists.is_empty();

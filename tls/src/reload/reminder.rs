@@ -98,7 +98,7 @@ impl Reminders {
         }
 
         let mut stale = HashMap::new();
-        for list in credentials.revocation_lists().filter(|list| list.next_update <= now) {
+        for list in credentials.revocation_lists().filter(|list| list.is_outdated(now)) {
             let last = self.stale.get(&list.issuer).copied();
             let recent_warning = last.filter(|last| !is_day_later(*last, now));
             if recent_warning.is_none() {

@@ -45,6 +45,16 @@ impl AnchorInfo {
         self.status != AnchorStatus::Revoked
     }
 
+    /// Returns the warning for an anchor that lacks a required revocation list.
+    pub(crate) fn missing_list_warning(&self) -> String {
+        let AnchorInfo { fingerprint, subject, .. } = self;
+        format!(
+            "revocation lists are required, but the trusted CA {subject} ({fingerprint}) has \
+             none, so peers cannot use certificates that it has signed; add its list, even if \
+             that is empty"
+        )
+    }
+
     /// Returns a warning if a revocation list affects this anchor.
     pub(crate) fn warning(&self) -> Option<String> {
         let AnchorInfo { fingerprint, subject, status } = self;

@@ -116,6 +116,13 @@ impl ChainVerifier {
         }
     }
 
+    /// Returns the trusted anchors that have not signed any of the revocation lists.
+    pub(crate) fn anchors_without_list(&self) -> impl Iterator<Item = &AnchorInfo> {
+        let all = self.anchors.iter().zip(&self.anchor_infos);
+        all.filter(|(anchor, info)| info.is_trusted() && !self.lists.has_list_of(anchor))
+            .map(|(_, info)| info)
+    }
+
     /// Looks up an anchor, and returns `None` if it is revoked.
     ///
     /// A renewed or cross-signed CA has several equal anchors, of which one trusted is enough.

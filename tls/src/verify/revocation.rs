@@ -19,6 +19,7 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer as _;
 
 use crate::error::debug_is_message;
+use crate::time_text::Utc;
 use crate::verify::algorithm;
 use crate::verify::reason::reason;
 use crate::verify::x509::{is_valid_signature, system_time};
@@ -39,6 +40,24 @@ pub struct RevocationListInfo {
     pub revoked: usize,
 }
 
+impl RevocationListInfo {
+    pub(crate) fn is_outdated(&self, now: SystemTime) -> bool {
+        self.next_update <= now
+    }
+
+    /// Returns a warning if the next list is overdue.
+    pub(crate) fn warning(&self, now: SystemTime) -> Option<String> {
+        self.is_outdated(now).then(|| {
+            format!(
+                "the revocation list of {} is outdated, because the next one was due at {}; fetch \
+                 the current list, or remove this one if its CA is no longer trusted",
+                self.issuer,
+                Utc(self.next_update)
+            )
+        })
+    }
+}
+
 debug_is_message!(RevocationListError);
 
 /// A revocation list cannot be used.
@@ -56,9 +75,9 @@ pub enum RevocationListError {
     },
     /// The list names a trusted CA as issuer, but that CA has not signed it.
     #[error(
-        "the revocation list of {issuer} is not signed by a trusted CA of that name; fetch it \
-         again, trust the new CA too if it has a new key, or remove the list if its key is no \
-         longer trusted"
+        "the revocation list of {issuer} is not signed by a trusted CA of that name; if you \
+         have removed an old CA, remove its list too, and otherwise fetch the list again, or trust \
+         the CA certificate whose key has signed it"
     )]
     NotSigned {
         /// The named issuer.
@@ -193,6 +212,10 @@ impl RevocationLists {
     /// Returns whether a list under this name has a serial number, without checking who signed it.
     pub(crate) fn is_listed(&self, issuer_name: &[u8], serial: &[u8]) -> bool {
         self.lists.iter().any(|list| list.contains(issuer_name, serial))
+    }
+
+    pub(crate) fn has_list_of(&self, anchor: &TrustAnchor<'_>) -> bool {
+        self.of_anchor(anchor).next().is_some()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

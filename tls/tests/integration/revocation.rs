@@ -239,3 +239,44 @@ fn a_new_certificate_whose_ca_lacks_a_required_list_is_not_loaded() {
     assert!(error.contains("no revocation list covers"), "{error}");
     assert_eq!(us.current().chain(), before.chain());
 }
+
+#[test]
+fn a_trusted_ca_without_a_required_list_causes_a_warning() {
+    let named = |name| ClusterCa::generate_with("c", CaOptions::default().common_name(name));
+
+    for new_name in ["CA", "next"] {
+        let [old, new] = ["CA", new_name].map(|name| named(name).unwrap());
+        let [old_list, new_list] = [&old, &new].map(|ca| ca.revoke(&[]).unwrap());
+        let warnings = |lists: &[&RevocationList], is_required| {
+            let material = material(&old.issue("us").unwrap(), &[&old, &new], lists);
+            TlsConfig::builder().der(material).crl_required(is_required).build().unwrap().warnings()
+        };
+
+        let of_new_ca = crate::common::node(&new, "peer").current();
+        let expected = format!("CN={new_name} ({}) has none", of_new_ca.issuer().unwrap());
+        let found = warnings(&[&old_list], true);
+        assert!(matches!(&found[..], [only] if only.contains(&expected)), "{found:?}");
+        assert_eq!(warnings(&[&old_list], false), [""; 0]);
+        assert_eq!(warnings(&[&old_list, &new_list], true), [""; 0]);
+    }
+}
+
+#[test]
+fn an_outdated_list_causes_a_warning_until_it_is_superseded() {
+    let root = ca();
+    let own = root.issue("us").unwrap();
+
+    for issuer in [&root, &root.intermediate(CaOptions::default()).unwrap()] {
+        let outdated = numbered(1).updates(days_ago(9), days_ago(2));
+        let [outdated, current] =
+            [outdated, numbered(2)].map(|options| issuer.revoke_with(&[], options).unwrap());
+
+        let builder = TlsConfig::builder().der(material(&own, &[&root], &[&outdated]));
+        let config = builder.build().unwrap();
+        let found = config.warnings();
+        assert!(matches!(&found[..], [only] if only.contains("is outdated")), "{found:?}");
+
+        config.update(material(&own, &[&root], &[&outdated, &current])).unwrap();
+        assert_eq!(config.warnings(), [""; 0]);
+    }
+}
