@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use chitchat_protocol::{ClusterStateSnapshot, NodeStatus, Timestamp, TransferStatus};
 use metrics::{Key, Label, Level, Metadata, Unit, describe_counter, describe_gauge};
@@ -17,6 +17,9 @@ use metrics::{Key, Label, Level, Metadata, Unit, describe_counter, describe_gaug
 use crate::handle::ChitchatHandle;
 use crate::shared::Shared;
 use crate::stats::Stats;
+
+/// The time from 1970 to the end of the year 9999, which X.509 uses for "no expiry".
+const NEVER: Duration = Duration::from_secs(253_402_300_799);
 
 /// A metric that every node reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +132,9 @@ metrics! {
     CERTIFICATE_EXPIRY: Gauge, Seconds, "chitchat_certificate_expiry_timestamp_seconds";
     /// When the certificate became valid, in seconds since 1970; absent without certificates
     CERTIFICATE_START: Gauge, Seconds, "chitchat_certificate_start_timestamp_seconds";
+    /// When the first of this node's revocation lists is due for an update, in seconds since 1970;
+    /// the end of the year 9999 without lists, and absent without certificates
+    CRL_NEXT_UPDATE: Gauge, Seconds, "chitchat_crl_next_update_timestamp_seconds";
     /// Peers rejected because of their certificate, by reason, such as unknown_issuer or expired;
     /// absent before the first
     IDENTITIES_REJECTED: Counter, Count, "chitchat_identities_rejected_total" by "reason";
@@ -431,9 +437,13 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         (BROADCAST_ROOM_BYTES, "relay", broadcasts.room_to_relay_bytes),
     ];
 
+    // A recorder keeps a gauge's last value, so a node whose lists are removed must overwrite it.
+    let without_lists =
+        transport.credentials_expire_at.and(SystemTime::UNIX_EPOCH.checked_add(NEVER));
     let validity = [
         (CERTIFICATE_START, transport.credentials_valid_from),
         (CERTIFICATE_EXPIRY, transport.credentials_expire_at),
+        (CRL_NEXT_UPDATE, transport.crl_next_update.or(without_lists)),
     ];
     let validity = validity.into_iter().filter_map(|(metric, at)| {
         Some((metric, "", at?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs()))

@@ -61,6 +61,9 @@ pub struct TransportStats {
     /// When that certificate became valid.
     #[serde(with = "unix_seconds::option")]
     pub credentials_valid_from: Option<SystemTime>,
+    /// The earliest time at which one of this node's revocation lists is due for an update.
+    #[serde(with = "unix_seconds::option")]
+    pub crl_next_update: Option<SystemTime>,
     /// Subjects of the CAs that this node trusts, by fingerprint.
     pub trust_anchors: BTreeMap<String, String>,
     /// Fingerprint of the CA that issued this node's certificate.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chitchat::metrics::{
-    ALL, CERTIFICATE_EXPIRY, CERTIFICATE_START, GOSSIP_ROUNDS, IDENTITIES_REJECTED, MESSAGES,
-    Metric, MetricKind, NODES, SEND_ERRORS, TRANSPORT_FAILURES,
+    ALL, CERTIFICATE_EXPIRY, CERTIFICATE_START, CRL_NEXT_UPDATE, GOSSIP_ROUNDS,
+    IDENTITIES_REJECTED, MESSAGES, Metric, MetricKind, NODES, SEND_ERRORS, TRANSPORT_FAILURES,
 };
 use chitchat::transport::memory::MemoryNetwork;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -80,7 +80,13 @@ fn prometheus_gets_a_description_and_a_value_of_every_metric() {
     let described: BTreeMap<&str, &str> =
         ALL.iter().map(|metric| (metric.name, metric.description)).collect();
     // These only exist with certificates, or after errors.
-    let absent = [CERTIFICATE_EXPIRY, CERTIFICATE_START, IDENTITIES_REJECTED, TRANSPORT_FAILURES];
+    let absent = [
+        CERTIFICATE_EXPIRY,
+        CERTIFICATE_START,
+        CRL_NEXT_UPDATE,
+        IDENTITIES_REJECTED,
+        TRANSPORT_FAILURES,
+    ];
     let absent = BTreeSet::from(absent.map(|metric| metric.name));
     let with_value: BTreeSet<&str> = page.series().map(|(name, ..)| name).collect();
     let names: BTreeSet<&str> = described.keys().copied().collect();
