@@ -57,9 +57,16 @@ groups:
 
       # SPIRE and cert-manager renew well before the last quarter of the lifetime. Vault Agent does not:
       # lower its lease_renewal_threshold to 0.6, or remove this rule.
+      #
+      # For long-lived certificates, the limit is 8 % of the lifetime, between one and four weeks. That
+      # leaves time to renew by hand, and comes after a renewal at 90 %, or 30 days before expiry.
       - alert: ChitchatCertificateNotRenewed
         expr: |
-          chitchat_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+          chitchat_certificate_expiry_timestamp_seconds - time() < clamp(
+            (chitchat_certificate_expiry_timestamp_seconds - chitchat_certificate_start_timestamp_seconds) * 0.08,
+            7 * 24 * 3600,
+            28 * 24 * 3600
+          )
           and
           chitchat_certificate_expiry_timestamp_seconds - time()
             <= (chitchat_certificate_expiry_timestamp_seconds - chitchat_certificate_start_timestamp_seconds) / 4
@@ -67,7 +74,7 @@ groups:
           severity: warning
         annotations:
           summary: "The certificate of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} has not been renewed"
-          description: "Three quarters of its lifetime have passed. Renew it, or check that its issuer will."
+          description: "At least three quarters of its lifetime have passed. Renew it, or check that its issuer will."
 
       # Vault Agent renews at 90 % of the lifetime, plus jitter, so only the last 3 % are critical. For
       # nodes that do not report the start of their certificate, the seven days alone count.
@@ -82,6 +89,15 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
           description: "Replace the certificate's files; the node reloads them automatically. After the certificate has expired, peers reject the node."
+
+      # An issuer may publish the next list only when it is due, so allow an hour to distribute it.
+      - alert: ChitchatRevocationListOutdated
+        expr: time() - chitchat_crl_next_update_timestamp_seconds > 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "A revocation list of {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} is overdue by {{ $value | humanizeDuration }}"
+          description: "The list stays in use, but later revocations are missing. The node's log names its issuer. Check the jobs that publish and fetch it, or remove it if its CA is no longer trusted."
 
       # The side that rejects a certificate closes the connection, and the other side gets the reason.
       # If a node is not scraped, only its peers report the problem.

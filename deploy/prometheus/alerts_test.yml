@@ -87,11 +87,11 @@ tests:
       - { eval_time: 44m, alertname: ChitchatCertificateNotRenewed }
       - eval_time: 46m
         alertname: ChitchatCertificateNotRenewed
-        exp_alerts:
+        exp_alerts: &not_renewed
           - exp_labels: { severity: warning, cluster_id: c, node_id: a }
             exp_annotations:
               summary: "The certificate of a in cluster c has not been renewed"
-              description: "Three quarters of its lifetime have passed. Renew it, or check that its issuer will."
+              description: "At least three quarters of its lifetime have passed. Renew it, or check that its issuer will."
       # A renewal at 95 % has a minute to be scraped.
       - { eval_time: 58m, alertname: ChitchatCertificateExpires }
       - eval_time: 59m
@@ -108,6 +108,62 @@ tests:
             exp_annotations:
               summary: "The certificate of a in cluster c has expired"
               description: *replace
+
+  - name: a certificate of one year causes a warning with 27 days left, but not with 29
+    input_series:
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="a"}', values: "-29203200" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="a"}', values: "2332800" }
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="b"}', values: "-29030400" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="b"}', values: "2505600" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ChitchatCertificateNotRenewed, exp_alerts: *not_renewed }
+      - { eval_time: 1m, alertname: ChitchatCertificateExpires }
+
+  - name: a certificate of 234 days causes a warning with 18 days left, but not with 20
+    input_series:
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="a"}', values: "-18662400" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="a"}', values: "1555200" }
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="b"}', values: "-18489600" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="b"}', values: "1728000" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ChitchatCertificateNotRenewed, exp_alerts: *not_renewed }
+      - { eval_time: 1m, alertname: ChitchatCertificateExpires }
+
+  - name: a certificate of 90 days causes a warning with 7 days left, but not with 8
+    input_series:
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="a"}', values: "-7171200" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="a"}', values: "604800" }
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="b"}', values: "-7084800" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="b"}', values: "691200" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ChitchatCertificateNotRenewed, exp_alerts: *not_renewed }
+      - { eval_time: 1m, alertname: ChitchatCertificateExpires }
+
+  - name: a certificate of 30 days causes a warning with 6 days left, but not with 8
+    input_series:
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="a"}', values: "-2073600" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="a"}', values: "518400" }
+      - { series: 'chitchat_certificate_start_timestamp_seconds{cluster_id="c", node_id="b"}', values: "-1900800" }
+      - { series: 'chitchat_certificate_expiry_timestamp_seconds{cluster_id="c", node_id="b"}', values: "691200" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ChitchatCertificateNotRenewed, exp_alerts: *not_renewed }
+      - { eval_time: 1m, alertname: ChitchatCertificateExpires }
+
+  - name: a revocation list is outdated an hour after it was due, until it is replaced
+    interval: 1m
+    input_series:
+      - { series: 'chitchat_crl_next_update_timestamp_seconds{cluster_id="c", node_id="a"}', values: "600x80 90000x10" }
+      - { series: 'chitchat_crl_next_update_timestamp_seconds{cluster_id="c", node_id="no-lists"}', values: "253402300799x90" }
+    alert_rule_test:
+      - { eval_time: 69m, alertname: ChitchatRevocationListOutdated }
+      - eval_time: 71m
+        alertname: ChitchatRevocationListOutdated
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster_id: c, node_id: a }
+            exp_annotations:
+              summary: "A revocation list of a in cluster c is overdue by 1h 1m 0s"
+              description: "The list stays in use, but later revocations are missing. The node's log names its issuer. Check the jobs that publish and fetch it, or remove it if its CA is no longer trusted."
+      - { eval_time: 82m, alertname: ChitchatRevocationListOutdated }
 
   - name: the dashboard's query shows the first rejection, whose series starts at 1
     interval: 30s

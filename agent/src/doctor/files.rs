@@ -7,9 +7,7 @@ use super::{Findings, Level, blocking};
 use crate::config::{Config, TlsFiles};
 use crate::output::brief;
 
-/// Warn this long before a certificate expires, like the alert rules, or in the last quarter of its
-/// lifetime if that is shorter.
-const SOON: Duration = Duration::from_secs(7 * 86_400);
+const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
 pub(super) async fn examine(config: &Config, findings: &mut Findings) {
     type Check = fn(&Config, &mut Findings);
@@ -89,7 +87,7 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
     let left = tls.not_after().duration_since(SystemTime::now()).unwrap_or_default();
     let lifetime = crate::cert::lifetime(cert).unwrap_or(Duration::MAX);
     let left_in_words = brief(left);
-    if left < SOON.min(lifetime / 4) {
+    if left < warn_before(lifetime) {
         let text = format!(
             "{} expires in {left_in_words}; replace the file (no restart is needed)",
             cert.display()
@@ -98,4 +96,11 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
     } else {
         findings.add(Level::Good, "certificate", format!("valid for {left_in_words}"));
     }
+}
+
+/// Returns how long before its expiry a certificate should have been renewed.
+///
+/// This matches the alert `ChitchatCertificateNotRenewed`, whose rule explains the numbers.
+fn warn_before(lifetime: Duration) -> Duration {
+    (lifetime / 100 * 8).clamp(WEEK, WEEK * 4).min(lifetime / 4)
 }

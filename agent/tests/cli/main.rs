@@ -14,6 +14,7 @@ mod config;
 mod doctor;
 mod document;
 mod durability;
+mod expiry;
 mod fallback;
 mod fallback_port;
 mod handlers;

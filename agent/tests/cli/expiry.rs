@@ -1,0 +1,77 @@
+//! Certificates and revocation lists that should have been renewed.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use chitchat::metrics::CRL_NEXT_UPDATE;
+use chitchat::tls::{CaOptions, ClusterCa, IssueOptions, RevocationListOptions};
+use chitchat_test_support::wait::block_until;
+
+use crate::agent::Agent;
+use crate::process::{Ended, chitchat, run};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const CONFIG: &str = "cluster = 'test'\nnode = 'a'\nlisten = '127.0.0.1:0'\n\
+    [admin]\nsocket = 'admin.sock'\nhttp = '127.0.0.1:0'\n\
+    [tls]\nca = 'ca.pem'\ncert = 'cert.pem'\nkey = 'key.pem'\n";
+
+fn doctor(config: &Path) -> Ended {
+    run(chitchat(["doctor", "--json", "--config"]).arg(config))
+}
+
+fn next_update_gauge(agent: &Agent) -> u64 {
+    let page = agent.get("/metrics");
+    let line = page.lines().find(|line| line.starts_with(CRL_NEXT_UPDATE.name)).expect("the gauge");
+    line.rsplit_once(' ').and_then(|(_, value)| value.parse().ok()).expect("a number")
+}
+
+#[test]
+fn the_check_the_doctor_and_a_gauge_show_an_overdue_list() {
+    const WARNING: &str = "is outdated, because the next one was due at 2023-11-14 22:13:20 UTC";
+    let due = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
+    let ca = ClusterCa::generate("test").expect("a CA");
+    let overdue = ca.revoke_with(&[], RevocationListOptions::default().updates(due - DAY, due));
+    let current = ca.intermediate(CaOptions::default()).and_then(|other| other.revoke(&[]));
+    let lists = [current, overdue].map(|list| list.expect("a list").pem().to_owned());
+
+    let directory = crate::short_folder();
+    let config = directory.path().join("config");
+    ca.issue("a").expect("issued").write_pem_files(&directory).expect("written");
+    fs::write(directory.path().join("crl.pem"), lists.concat()).expect("written");
+    fs::write(&config, format!("{CONFIG}crls = ['crl.pem']")).expect("written");
+
+    let checked = run(chitchat(["agent", "--check", "--config"]).arg(&config));
+    assert!(checked.code == Some(0) && checked.err.contains(WARNING), "{checked:?}");
+    let agent =
+        Agent::start_command(chitchat(["agent", "--json", "--config"]).arg(&config), directory);
+    assert!(doctor(&config).out.contains(WARNING));
+    assert_eq!(next_update_gauge(&agent), 1_700_000_000);
+
+    fs::write(&config, CONFIG).expect("written");
+    agent.process.signal("HUP");
+    block_until("no list is due", || next_update_gauge(&agent) == 253_402_300_799);
+}
+
+#[test]
+fn the_doctor_warns_of_an_expiry_when_the_alert_does() {
+    let ca = ClusterCa::generate("test").expect("a CA");
+    let directory = crate::short_folder();
+    let config = directory.path().join("config");
+    fs::write(&config, CONFIG).expect("written");
+
+    for (lifetime, left, expected) in [
+        (365, 29, "valid for"),
+        (365, 27, "expires in"),
+        (90, 8, "valid for"),
+        (30, 6, "expires in"),
+        (6, 2, "valid for"),
+    ] {
+        let end = SystemTime::now() + DAY * left;
+        let options = IssueOptions::new("a").validity(end - DAY * lifetime, end);
+        ca.issue_with(options).expect("issued").write_pem_files(&directory).expect("written");
+
+        let found = doctor(&config);
+        assert!(found.out.contains(expected), "{left} of {lifetime} days: {found:?}");
+    }
+}
