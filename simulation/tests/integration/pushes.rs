@@ -158,7 +158,7 @@ fn a_branch_whose_relay_is_paused_or_has_crashed_gets_the_write_after_one_list()
 /// seed 64.
 #[test]
 fn a_relay_that_is_chosen_again_costs_one_more_list() {
-    for_seeds_at_least(2, 8, |seed| {
+    for_seeds_at_least(4, 8, |seed| {
         let taken = delay(&mut without_relay(64 + seed), 0);
         assert!(taken < 2 * AFTER_A_LIST, "{taken:?}");
     });

@@ -220,7 +220,7 @@ fn a_node_that_leaves_after_a_long_write_is_never_dead() {
 
 #[test]
 fn a_node_that_needs_longer_than_the_timeout_for_the_last_write_still_sees_a_leave() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let mut sim = settled(seed, 8, seed % 2 == 0);
         sim.links.downlinks.insert(1, Bottleneck::new(80, INTERVAL / 2));
         leave_after_write(&mut sim, 7, 60_000);
@@ -230,7 +230,7 @@ fn a_node_that_needs_longer_than_the_timeout_for_the_last_write_still_sees_a_lea
 
 #[test]
 fn a_host_that_rejects_its_own_messages_marks_nobody_dead() {
-    for_seeds(16, |seed| {
+    for_seeds_at_least(16, 16, |seed| {
         let count = 3 + seed as usize % 4;
         let mut sim = settled(seed, count, seed % 8 < 4);
         sim.links.rejected.extend((0..count).map(|peer| (1, peer)));

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, for_seeds_at_least, text_of};
 
 use crate::topologies::{expect_no_false_death, network, start};
 
@@ -56,7 +56,7 @@ impl Sites {
 
 #[test]
 fn a_write_enters_a_site_once_and_its_readers_say_what_they_wait_for() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let per_site = if seed % 2 == 0 { 20 } else { 8 };
         let mut sites = Sites::new(seed, per_site);
         // In a large cluster, a reader that has not met its fetcher reads from afar until its next round.

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Notice};
-use chitchat_simulation::{Bottleneck, HostId, Sim, SimCa, for_seeds, skips_in_quick_run, text_of};
+use chitchat_simulation::{
+    Bottleneck, HostId, Sim, SimCa, for_seeds, for_seeds_at_least, skips_in_quick_run, text_of,
+};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -224,7 +226,7 @@ fn half_way(slow: Slow, is_far: bool, seed: u64) -> (Case, Sim, HostId) {
 
 #[test]
 fn another_source_continues_where_one_has_died() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let (case, mut sim, source) = half_way(Slow::Joiner, seed % 2 == 1, seed);
         sim.kill(source);
         case.finish(&mut sim, case.ideal() * if case.is_far { 3 } else { 1 }, 1.3);
@@ -233,7 +235,7 @@ fn another_source_continues_where_one_has_died() {
 
 #[test]
 fn another_source_continues_where_one_trickles() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let (case, mut sim, source) = half_way(Slow::Joiner, seed % 2 == 1, seed);
         // The rest would take a minute.
         sim.links.uplinks.insert(source, Bottleneck::new(64, QUEUE));

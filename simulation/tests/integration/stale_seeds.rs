@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
-use chitchat_simulation::{HostId, Sim, for_seeds, quick_or_full};
+use chitchat_simulation::{HostId, Sim, for_seeds_at_least, quick_or_full};
 
 use crate::verdicts::{joins_alive, settled};
 
@@ -31,7 +31,7 @@ fn pause_seed(sim: &mut Sim, seconds: u64) {
 
 #[test]
 fn a_node_that_joins_as_its_seed_wakes_lists_all_members_as_alive() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let counts = [2, quick_or_full(5, 12)];
         for (count, seconds) in counts.into_iter().flat_map(|count| OUTAGES.map(|s| (count, s))) {
             let mut sim = settled(seed, count);
@@ -48,7 +48,7 @@ fn a_node_that_joins_as_its_seed_wakes_lists_all_members_as_alive() {
 
 #[test]
 fn a_member_that_has_died_during_the_seeds_pause_joins_as_dead() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         for (count, dead) in [(2, 1), (5, 1), (5, 4)] {
             let mut sim = settled(seed, count);
             (1..=dead).for_each(|host| sim.kill(host));

@@ -170,10 +170,13 @@ fn joined_as_dead(events: &[(Timestamp, Event)], until: Timestamp) -> Vec<(Times
 
 #[test]
 fn the_interval_can_be_changed_node_by_node_by_a_factor_of_ten() {
-    for_seeds(16, |seed| {
+    let networks = [(true, true), (false, true), (true, false), (false, false)];
+    for_seeds_at_least(4, 16, |seed| {
         let interval = Duration::from_millis([50, 100, 2_000, 5_000][seed as usize % 4]);
-        let mut sim = network(seed, seed & 4 == 0);
-        let (count, has_nat) = (16, seed & 8 == 0);
+        // Four seeds cover every interval and every kind of network, and 16 cover all pairs.
+        let (is_reliable, has_nat) = networks[(seed + seed / 4) as usize % 4];
+        let mut sim = network(seed, is_reliable);
+        let count = 16;
         if has_nat {
             sim.links.connections.put_behind_nat(2..count);
         }

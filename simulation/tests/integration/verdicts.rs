@@ -66,7 +66,7 @@ fn start_behind_firewall(sim: &mut Sim) -> HostId {
 
 #[test]
 fn a_new_node_joins_with_a_dead_member_and_never_shows_it_as_alive() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         for count in [5, 40] {
             let mut sim = settled(seed, count);
             let new = start_behind_firewall(&mut sim);
@@ -84,7 +84,7 @@ fn a_new_node_joins_with_a_dead_member_and_never_shows_it_as_alive() {
 
 #[test]
 fn a_new_node_joins_with_a_member_that_only_its_seed_cannot_reach() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let mut sim = settled(seed, 2);
         sim.links.partition(&[0], &[1]);
         sim.run_rounds(10);

@@ -1,6 +1,6 @@
 //! A load balancer may send a node back to itself (rule P14).
 
-use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds, for_seeds_at_least, text_of};
+use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds_at_least, text_of};
 
 use crate::harness::{BALANCER, Harness, MS, SECOND, first};
 
@@ -49,7 +49,7 @@ fn nodes_that_have_each_bootstrapped_a_cluster_do_not_retry_in_lockstep() {
 
 #[test]
 fn a_first_node_behind_a_balancer_soon_stops_asking_itself() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let mut harness = Harness::new(seed);
         harness.balance(Balancing::RoundRobin, &[0]);
         harness.start_new(&[BALANCER]);

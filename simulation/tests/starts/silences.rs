@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{NodeStatus, Timestamp};
-use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, for_seeds_at_least};
+use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds_at_least};
 
 use crate::harness::{Harness, MS, SECOND, first};
 
@@ -45,7 +45,7 @@ fn a_node_that_joins_as_a_partition_heals_lists_all_members_as_alive() {
 
 #[test]
 fn members_that_have_just_crashed_together_hardly_delay_a_start() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let mut harness = settled(seed, 10);
         (6..10).for_each(|host| harness.sim.kill(host));
         harness.run_for(5 * SECOND);
@@ -55,7 +55,7 @@ fn members_that_have_just_crashed_together_hardly_delay_a_start() {
 
 #[test]
 fn a_member_that_crashed_long_ago_hardly_delays_a_start_on_a_busy_host() {
-    for_seeds(4, |seed| {
+    for_seeds_at_least(2, 4, |seed| {
         let mut harness = settled(seed, 3);
         harness.sim.kill(2);
         harness.run_for(180 * SECOND);
@@ -74,7 +74,7 @@ fn a_member_that_crashed_long_ago_hardly_delays_a_start_on_a_busy_host() {
 
 #[test]
 fn a_new_node_finds_a_running_member_among_many_dead_ones_without_asking_them_all() {
-    for_seeds(2, |seed| {
+    for_seeds_at_least(2, 2, |seed| {
         let mut harness = settled(seed, 4);
         for _ in 0..100 {
             let job = harness.add(&first(1));

@@ -1,6 +1,6 @@
 //! `forget`, pauses and rolling restarts neither lose nor repeat a broadcast.
 
-use chitchat_test_support::size::seeds_to_run;
+use chitchat_test_support::size::quick_or_full;
 
 use super::*;
 
@@ -75,21 +75,22 @@ async fn what_was_queued_during_a_pause_expires_on_time() {
 
 #[test]
 fn a_broadcast_outlasts_a_quick_rolling_restart() {
-    for_each_seed(seeds_to_run(5), async |seed| {
-        let nodes = 3 + seed as usize % 3;
-        let mut cluster = start(ClusterBuilder::new(seed, nodes)).await;
-        cluster.node(0).broadcast(TOPIC, "text", TTL).unwrap();
-        cluster.until_converged().await;
-        for node in 0..nodes {
-            cluster.leave(node).await;
-            cluster.restart(node).await;
-            // A node that has not found its cluster yet could take over nothing.
-            cluster.until("it has joined", |cluster| cluster.live(node).len() > 1).await;
-            cluster.run_for(Duration::from_millis(300)).await;
-        }
-        cluster.run_rounds(16).await;
-        for node in 0..nodes {
-            assert_eq!(texts(&cluster, node), ["text"], "node {node}");
-        }
-    });
+    for nodes in 3..=5 {
+        for_each_seed(quick_or_full(2, 5), async |seed| {
+            let mut cluster = start(ClusterBuilder::new(seed, nodes)).await;
+            cluster.node(0).broadcast(TOPIC, "text", TTL).unwrap();
+            cluster.until_converged().await;
+            for node in 0..nodes {
+                cluster.leave(node).await;
+                cluster.restart(node).await;
+                // A node that has not found its cluster yet could take over nothing.
+                cluster.until("it has joined", |cluster| cluster.live(node).len() > 1).await;
+                cluster.run_for(Duration::from_millis(300)).await;
+            }
+            cluster.run_rounds(16).await;
+            for node in 0..nodes {
+                assert_eq!(texts(&cluster, node), ["text"], "node {node} of {nodes}");
+            }
+        });
+    }
 }

@@ -366,23 +366,25 @@ fn a_seed_that_is_cut_off_from_its_cluster_does_not_make_a_node_synced() {
 /// That seed has never met the others, so it lists none of them as dead.
 #[test]
 fn a_seed_that_has_founded_a_second_cluster_does_not_make_a_node_synced() {
-    for_each_seed(seeds_to_run(12), async |seed| {
-        let mut cluster = ClusterBuilder::new(seed, 5).conditions(network(0.0)).start().await;
-        cluster.node(4).set("key", "value").unwrap();
-        cluster.run_rounds(20).await;
-        cluster.crash(0);
-        cluster.isolate(0);
-        cluster.restart(0).await;
-        cluster.run_rounds(20).await;
-        let newcomer = cluster.add_node().await;
-        let latency = Duration::from_millis(1)..=Duration::from_millis(1 + seed % 4 * 100);
-        let distant = Conditions::default().with_latency(latency);
-        cluster.set_conditions_between(&[1, 2, 3, 4], &[newcomer], Some(distant));
-        soon("the node is synced", cluster.node(newcomer).synced()).await.expect("it runs");
-        let snapshot = cluster.node(newcomer).snapshot();
-        let value = snapshot.node("node-4").and_then(|state| state.get("key"));
-        assert_eq!(value, Some("value"), "{}", cluster.report());
-    });
+    for max_latency in [1, 101, 201, 301].map(Duration::from_millis) {
+        for_each_seed(seeds_to_run(3), async |seed| {
+            let mut cluster = ClusterBuilder::new(seed, 5).conditions(network(0.0)).start().await;
+            cluster.node(4).set("key", "value").unwrap();
+            cluster.run_rounds(20).await;
+            cluster.crash(0);
+            cluster.isolate(0);
+            cluster.restart(0).await;
+            cluster.run_rounds(20).await;
+            let newcomer = cluster.add_node().await;
+            let latency = Duration::from_millis(1)..=max_latency;
+            let distant = Conditions::default().with_latency(latency);
+            cluster.set_conditions_between(&[1, 2, 3, 4], &[newcomer], Some(distant));
+            soon("the node is synced", cluster.node(newcomer).synced()).await.expect("it runs");
+            let snapshot = cluster.node(newcomer).snapshot();
+            let value = snapshot.node("node-4").and_then(|state| state.get("key"));
+            assert_eq!(value, Some("value"), "{}", cluster.report());
+        });
+    }
 }
 
 #[test]
@@ -420,22 +422,24 @@ fn a_dead_member_delays_a_node_only_as_its_seed_and_for_six_intervals() {
 /// Times to live that have waited in a queue are postponed, and with them a new member.
 #[test]
 fn a_node_that_is_paused_while_it_joins_is_synced_only_with_the_nodes_that_have_leases() {
-    for_each_seed(seeds_to_run(12), async |seed| {
-        let latency = Duration::from_millis(50);
-        let mut cluster = ClusterBuilder::new(seed, 5)
-            .conditions(Conditions::default().with_latency(latency..=latency))
-            .start()
-            .await;
-        cluster.node(4).set_with_ttl("lease", "value", Duration::from_secs(600)).unwrap();
-        cluster.run_rounds(20).await;
-        let newcomer = cluster.add_node().await;
-        cluster.run_for(latency * (seed % 6) as u32 + latency / 2).await;
-        cluster.pause(newcomer);
-        cluster.run_rounds(4).await;
-        cluster.resume(newcomer);
-        let snapshot = joined(&cluster, newcomer).await;
-        assert!(snapshot.node("node-4").is_some(), "{}", cluster.report());
-    });
+    for hops_before_pause in 0..6 {
+        for_each_seed(seeds_to_run(2), async |seed| {
+            let latency = Duration::from_millis(50);
+            let mut cluster = ClusterBuilder::new(seed, 5)
+                .conditions(Conditions::default().with_latency(latency..=latency))
+                .start()
+                .await;
+            cluster.node(4).set_with_ttl("lease", "value", Duration::from_secs(600)).unwrap();
+            cluster.run_rounds(20).await;
+            let newcomer = cluster.add_node().await;
+            cluster.run_for(latency * hops_before_pause + latency / 2).await;
+            cluster.pause(newcomer);
+            cluster.run_rounds(4).await;
+            cluster.resume(newcomer);
+            let snapshot = joined(&cluster, newcomer).await;
+            assert!(snapshot.node("node-4").is_some(), "{}", cluster.report());
+        });
+    }
 }
 
 #[test]

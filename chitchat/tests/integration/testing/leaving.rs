@@ -62,16 +62,19 @@ fn long_value(len: u64) -> String {
 
 #[test]
 fn nodes_that_leave_at_the_same_moment_lose_no_write() {
-    for_each_seed(seeds_to_run(20), async |seed| {
-        let stay = if seed % 4 < 2 { 8 } else { 5 };
-        scale_in(cluster(seed, 10, 1..3).await, stay, &long_value(20_000), Duration::ZERO).await;
-    });
+    for stay in [8, 5] {
+        for_each_seed(quick_or_full(2, 10), async |seed| {
+            scale_in(cluster(seed, 10, 1..3).await, stay, &long_value(20_000), Duration::ZERO)
+                .await;
+        });
+    }
 }
 
 /// The first ones are confirmed by nodes that leave a moment later.
 #[test]
 fn three_of_thirty_nodes_stay_and_see_all_others_as_left() {
-    for_each_seed(seeds_to_run(6), async |seed| {
+    // Three seeds cover every gap between the leaves, and both kinds of transport.
+    for_each_seed(quick_or_full(3, 6), async |seed| {
         let mut cluster = cluster(seed, 30, 1..3).await;
         // Without a new write, a leave takes a single round trip.
         for node in 3..30 {
@@ -103,13 +106,15 @@ fn a_lone_leave_takes_one_round_trip() {
 
 #[test]
 fn when_all_nodes_leave_each_is_soon_done_and_none_claims_a_confirmation() {
-    for_each_seed(quick_or_full(2, 6), async |seed| {
-        let cluster = cluster(seed, [3, 10, 20][seed as usize % 3], 1..3).await;
-        let begin = cluster.elapsed();
-        let outcomes = leave(&cluster, 0..cluster.len(), "word", Duration::ZERO).await;
-        assert!(outcomes.iter().all(|outcome| outcome.confirmed == 0), "{outcomes:?}");
-        assert!(cluster.elapsed() - begin < 2_500 * MS, "{outcomes:?}\n{}", cluster.report());
-    });
+    for nodes in quick_or_full(vec![3, 10], vec![3, 10, 20]) {
+        for_each_seed(2, async |seed| {
+            let cluster = cluster(seed, nodes, 1..3).await;
+            let begin = cluster.elapsed();
+            let outcomes = leave(&cluster, 0..cluster.len(), "word", Duration::ZERO).await;
+            assert!(outcomes.iter().all(|outcome| outcome.confirmed == 0), "{outcomes:?}");
+            assert!(cluster.elapsed() - begin < 2_500 * MS, "{outcomes:?}\n{}", cluster.report());
+        });
+    }
 }
 
 #[test]
@@ -125,14 +130,16 @@ fn a_node_that_takes_all_peers_for_dead_still_tries_them() {
 
 #[test]
 fn a_write_that_must_be_pulled_does_not_hold_up_a_leave() {
-    for_each_seed(seeds_to_run(40), async |seed| {
-        let cluster = cluster(seed, 2, 1..3).await;
-        let begin = cluster.elapsed();
-        let value = long_value([6_000, 60_000][seed as usize / 2 % 2]);
-        let outcomes = leave(&cluster, 1..2, &value, Duration::ZERO).await;
-        assert_eq!(outcomes[0].confirmed, 1, "{}", cluster.report());
-        assert!(cluster.elapsed() - begin < 200 * MS, "{}", cluster.report());
-    });
+    for len in [6_000, 60_000] {
+        for_each_seed(quick_or_full(2, 20), async |seed| {
+            let cluster = cluster(seed, 2, 1..3).await;
+            let begin = cluster.elapsed();
+            let value = long_value(len);
+            let outcomes = leave(&cluster, 1..2, &value, Duration::ZERO).await;
+            assert_eq!(outcomes[0].confirmed, 1, "{}", cluster.report());
+            assert!(cluster.elapsed() - begin < 200 * MS, "{}", cluster.report());
+        });
+    }
 }
 
 #[test]
