@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{Event, Limits, NodeStatus, WriteError};
-use chitchat_simulation::{HostId, Sim, fixed_seeds};
+use chitchat_protocol::{Event, LeaveOutcome, Limits, NodeStatus, WriteError};
+use chitchat_simulation::{Bottleneck, HostId, Sim, fixed_seeds, for_seeds, text_of};
 
 fn leave(sim: &mut Sim, host: HostId) {
     sim.with(host, |node, now| node.leave(now));
@@ -195,4 +195,131 @@ fn a_silenced_duplicate_leaves_soon_and_claims_no_confirmation() {
     sim.expect_within(3, "it is over", |sim| sim.host(3).running().leave_outcome().is_some());
     assert_eq!(sim.host(3).running().leave_outcome().map(|outcome| outcome.confirmed), Some(0));
     assert!(sim.host(0).lists_live("node-3"));
+}
+
+/// A cluster in which a large value takes much longer to transfer than a leave takes to confirm.
+fn distant_cluster(seed: u64, count: usize) -> Sim {
+    let mut sim = Sim::cluster(seed, count);
+    sim.links.delay = Duration::from_millis(20)..Duration::from_millis(21);
+    sim.run_rounds(10);
+    sim
+}
+
+fn limit_downlink(sim: &mut Sim, host: HostId) {
+    sim.links.downlinks.insert(host, Bottleneck::new(80, Duration::from_millis(250)));
+}
+
+/// Stops a leaving node as soon as its leave has an outcome.
+fn finish_leave(sim: &mut Sim, host: HostId) -> LeaveOutcome {
+    let outcome = |sim: &Sim| sim.host(host).running().leave_outcome();
+    sim.expect_within(40, "the leave is over", |sim| outcome(sim).is_some());
+
+    let outcome = outcome(sim).expect("over");
+    sim.kill(host);
+    outcome
+}
+
+#[test]
+fn a_witness_whose_own_leave_is_behind_a_large_write_does_not_confirm() {
+    for_seeds(10, |seed| {
+        let mut sim = distant_cluster(seed, 2);
+        sim.set(1, "last", &text_of(60_000, seed));
+        leave(&mut sim, 1);
+        leave(&mut sim, 0);
+
+        assert_eq!(finish_leave(&mut sim, 0).confirmed, 0);
+    });
+}
+
+#[test]
+fn the_only_witness_of_a_leave_passes_it_on_before_it_leaves_too() {
+    for_seeds(10, |seed| {
+        let mut sim = distant_cluster(seed, 3);
+        let value = text_of(60_000, seed);
+        sim.links.partition(&[0], &[1, 2]);
+        sim.set(2, "last", &value);
+        leave(&mut sim, 2);
+        assert_eq!(finish_leave(&mut sim, 2).confirmed, 1);
+
+        sim.links.heal();
+        leave(&mut sim, 1);
+        assert_eq!(finish_leave(&mut sim, 1).confirmed, 1);
+        assert_eq!(sim.host(0).status_of("node-2"), Some(NodeStatus::Left));
+        assert!(sim.host(0).get("node-2", "last") == Some(&*value));
+    });
+}
+
+#[test]
+fn a_witness_that_restarts_during_a_leave_has_to_confirm_again() {
+    for_seeds(10, |seed| {
+        let mut sim = distant_cluster(seed, 3);
+        let value = text_of(40_000, seed);
+        sim.set(0, "last", &value);
+        sim.expect_within(10, "all have the value", Sim::all_equal);
+
+        // Node 1 confirms, and the leave keeps waiting for node 2.
+        sim.kill(2);
+        leave(&mut sim, 0);
+        sim.run_for(Duration::from_millis(100));
+        sim.kill(1);
+        limit_downlink(&mut sim, 1);
+        sim.start(1);
+
+        assert_eq!(finish_leave(&mut sim, 0).confirmed, 1);
+        assert!(sim.host(1).get("node-0", "last") == Some(&*value));
+    });
+}
+
+#[test]
+fn a_witness_that_keeps_writing_confirms_a_leave() {
+    for_seeds(10, |seed| {
+        let mut sim = distant_cluster(seed, 2);
+        // The leaving node's copy of the witness always lags behind.
+        limit_downlink(&mut sim, 0);
+        leave(&mut sim, 0);
+        for number in 0..100 {
+            sim.set(1, "key", &text_of(10_000, number));
+            sim.run_for(Duration::from_millis(100));
+        }
+
+        let outcome = sim.host(0).running().leave_outcome();
+        assert_eq!(outcome.map(|outcome| outcome.confirmed), Some(1));
+    });
+}
+
+#[test]
+fn a_node_that_has_to_raise_its_generation_during_its_leave_still_leaves() {
+    for_seeds(10, |seed| {
+        let mut sim = distant_cluster(seed, 3);
+        sim.kill(2);
+        sim.start_as(2, 1);
+        sim.set(2, "last", "word");
+        leave(&mut sim, 2);
+        assert!(finish_leave(&mut sim, 2).confirmed > 0);
+
+        sim.run_rounds(4);
+        assert!(sim.all_give("node-2", Some(NodeStatus::Left)), "{}", sim.describe());
+        assert!(sim.all_have(0..2, "node-2", "last", Some("word")));
+    });
+}
+
+#[test]
+fn a_closed_port_is_no_failure_for_a_node_that_still_fetches_the_last_write() {
+    for_seeds(10, |seed| {
+        let mut sim = distant_cluster(seed, 7);
+        limit_downlink(&mut sim, 0);
+        sim.links.partition(&[1], &[2, 3, 4, 5, 6]);
+        sim.set(6, "last", &text_of(60_000, seed));
+        leave(&mut sim, 6);
+        let is_over = |sim: &Sim| sim.host(6).running().leave_outcome().is_some();
+        sim.expect_within(10, "the leave is over", is_over);
+        sim.kill_process(6);
+
+        // Node 1 has missed the leave, so it reports a crash to node 0.
+        sim.links.heal();
+        sim.links.partition(&[1], &[2, 3, 4, 5]);
+        let status = |sim: &Sim| sim.host(0).status_of("node-6");
+        sim.expect_within(30, "it is gone", |sim| status(sim) != Some(NodeStatus::Alive));
+        assert_eq!(status(&sim), Some(NodeStatus::Left));
+    });
 }
