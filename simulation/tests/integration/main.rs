@@ -42,6 +42,7 @@ mod spoofing;
 mod stale_seeds;
 mod stale_ttls;
 mod storm;
+mod syncing;
 mod topologies;
 mod transfer;
 mod verdicts;
