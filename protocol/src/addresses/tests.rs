@@ -1,5 +1,7 @@
 //! Tests of address discovery, on a host with a public interface and a VPN.
 
+mod unsuitable;
+
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 

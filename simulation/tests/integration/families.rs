@@ -297,3 +297,21 @@ fn peers_correct_a_candidate_unless_they_see_a_temporary_address_of_its_subnet()
         sim.expect_within(60, "it advertises both", |sim| all_list(sim, 1, &expected));
     }
 }
+
+#[test]
+fn a_new_address_in_the_family_without_traffic_is_tested_and_advertised() {
+    for_seeds(10, |seed| {
+        let mut sim = Sim::new(seed);
+        for host in 0..3 {
+            add_with_routes(&mut sim, true_ipv6(host), false);
+        }
+        sim.run_rounds(60);
+        assert!(all_list(&sim, 2, &addrs(2, Stack::Dual)));
+
+        let renumbered = [Sim::addr_of(2), Sim::v6_addr_of(9)];
+        sim.set_addrs(2, renumbered.to_vec());
+        let host_addrs = renumbered.map(|addr| HostAddr::new(addr.ip(), false));
+        sim.with(2, |node, _| node.set_host_addrs(&host_addrs));
+        sim.expect_within(20, "all list the new address", |sim| all_list(sim, 2, &renumbered));
+    });
+}
