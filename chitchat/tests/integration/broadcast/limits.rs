@@ -134,3 +134,72 @@ async fn stats_count_broadcasts_and_the_room_that_is_left() {
     cluster.run_for(TTL).await;
     assert_eq!(counts(cluster.node(1)), [1, 3, 2, 4, 16]);
 }
+
+/// Two nodes. A relay's share is 20,000 bytes of records, and one member's half of it holds two
+/// texts of 4,000 bytes.
+async fn pair_with_few_bytes() -> Cluster<Inbox> {
+    let mut limits = Limits::default();
+    limits.max_bytes_per_node = 320_000;
+    start(ClusterBuilder::new(1, 2).configure(move |_, node| node.limits(limits))).await
+}
+
+/// Makes node 1 the only holder of a broadcast, and gives it time to relay.
+async fn send_and_restart(cluster: &mut Cluster<Inbox>, text: &str, ttl: Duration) {
+    cluster.node(0).broadcast(TOPIC, text, ttl).unwrap();
+    cluster.until_converged().await;
+    restart(cluster, 0).await;
+    cluster.run_rounds(10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_beyond_the_bytes_of_a_share_waits_until_others_expire() {
+    let mut cluster = pair_with_few_bytes().await;
+    for text in [noise(0, 4_000), noise(1, 4_000)] {
+        send_and_restart(&mut cluster, &text, Duration::from_secs(25)).await;
+    }
+
+    let last = noise(2, 4_000);
+    send_and_restart(&mut cluster, &last, TTL).await;
+    assert!(!texts(&cluster, 0).contains(&last));
+    cluster.until("it is relayed", |cluster| texts(cluster, 0).contains(&last)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_waits_until_the_state_of_its_only_holder_has_room() {
+    let mut cluster = pair_with_few_bytes().await;
+    let filler = "x".repeat(3_000);
+    let rejected = (0..200).find_map(|key| cluster.node(1).set(key.to_string(), &filler).err());
+    assert!(rejected.is_some(), "the state is full");
+
+    let text = noise(0, 4_000);
+    send_and_restart(&mut cluster, &text, TTL).await;
+    assert_eq!(relayed(&cluster), 0);
+
+    cluster.node(1).set_many([("0", ""), ("1", "")]).unwrap();
+    cluster.until("it is relayed", |cluster| texts(cluster, 0).contains(&text)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_share_of_a_relay_has_a_maximum_however_high_the_limits_are() {
+    let mut limits = Limits::default();
+    limits.max_keys_per_node = 1 << 20;
+    limits.max_bytes_per_node = 1 << 30;
+    let cluster =
+        start(ClusterBuilder::new(1, 1).configure(move |_, node| node.limits(limits))).await;
+
+    let stats = cluster.node(0).stats().broadcasts;
+    assert_eq!((stats.room_to_relay, stats.room_to_relay_bytes), (16_384, 16 << 20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_relay_shortens_a_time_to_live_that_exceeds_the_maximum() {
+    let builder = ClusterBuilder::new(1, 2).configure(|_, node| node.dead_node_grace_period(TTL));
+    let mut cluster = start(builder).await;
+    let record = format!("1 1 1 1 node-0\n{TOPIC}\ntext");
+    cluster.node(0).set_with_ttl(format!("{RELAYED}x"), record, Broadcast::MAX_TTL * 2).unwrap();
+    cluster.until_converged().await;
+
+    restart(&mut cluster, 0).await;
+    cluster.until("it is relayed", |cluster| relayed(cluster) == 1).await;
+    assert!(unexpired(cluster.node(1))[0].time_left <= Broadcast::MAX_TTL);
+}

@@ -219,3 +219,14 @@ async fn senders_without_stamps_are_ordered_by_age() {
         assert_eq!(unexpired_texts(cluster.node(0)), ["v1", "v2", "v3", "v4"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_outranks_one_that_has_entered_the_state_of_its_sender_in_the_same_instant() {
+    let mut cluster = start_with_wrong_clock(5).await;
+    cluster.node(0).broadcast(TOPIC, "first", TTL).unwrap();
+
+    // Copying the record delivers it without giving the node's task a chance to run.
+    let record = cluster.node(0).get("chitchat:broadcast/sent/0").unwrap();
+    cluster.node(1).set_with_ttl(format!("{RELAYED}x"), &*record, TTL).unwrap();
+    send_newest(&mut cluster, 1, "second").await;
+}

@@ -132,3 +132,61 @@ fn few_of_fifty_nodes_relay() {
 fn few_of_fifty_nodes_relay_in_a_hundred_restarts() {
     check_median_of_relays(10, 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_of_a_forgotten_sender_is_not_taken_over_from_a_lost_relay() {
+    let mut cluster = with_one_cut_off(ClusterBuilder::new(1, 3)).await;
+    restart(&mut cluster, 0).await;
+    cluster.until("node 1 relays", |cluster| relayed_by(cluster.node(1)) == 1).await;
+    cluster.heal();
+    cluster.until_converged().await;
+
+    // The relay is down, so it cannot withdraw its copy.
+    cluster.crash(0);
+    cluster.crash(1);
+    cluster.until_live(2, &[2]).await;
+    cluster.node(2).forget("node-0").unwrap();
+    cluster.restart(1).await;
+    cluster.until_live(2, &[1, 2]).await;
+
+    cluster.run_rounds(16).await;
+    assert_eq!(relayed(&cluster), 0);
+    assert_eq!(unexpired(cluster.node(1)), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_of_a_forgotten_sender_that_has_rejoined_is_taken_over_from_a_lost_relay() {
+    let mut cluster = start(ClusterBuilder::new(1, 3)).await;
+    cluster.crash(0);
+    cluster.until_converged().await;
+    cluster.node(2).forget("node-0").unwrap();
+    cluster.run_rounds(20).await;
+
+    // Node 2 only ever receives the relayed copy.
+    cluster.isolate(2);
+    cluster.restart(0).await;
+    cluster.node(0).broadcast(TOPIC, "text", TTL).unwrap();
+    cluster.until("node 1 has it", |cluster| texts(cluster, 1) == ["text"]).await;
+    restart(&mut cluster, 0).await;
+    cluster.until("node 1 relays", |cluster| relayed_by(cluster.node(1)) == 1).await;
+    cluster.heal();
+    cluster.until_converged().await;
+
+    cluster.crash(0);
+    restart(&mut cluster, 1).await;
+    cluster.until("node 2 relays", |cluster| relayed_by(cluster.node(2)) == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_is_relayed_once_its_sender_has_been_silent_for_half_the_grace_period() {
+    let grace = Duration::from_secs(30);
+    let builder =
+        ClusterBuilder::new(1, 3).configure(move |_, node| node.dead_node_grace_period(grace));
+    let mut cluster = with_one_cut_off(builder).await;
+    cluster.crash(0);
+
+    cluster.run_for(grace / 3).await;
+    assert_eq!(relayed(&cluster), 0);
+    cluster.run_for(grace / 3).await;
+    assert_eq!(relayed(&cluster), 1);
+}
