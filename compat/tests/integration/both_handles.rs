@@ -1,6 +1,6 @@
 //! Writes under the lock, beside calls of the native handle.
 
-use chitchat_compat::native::Batch;
+use chitchat_compat::native::{Batch, Event};
 use chitchat_compat::transport::ChannelTransport;
 use tokio::time::sleep;
 
@@ -67,4 +67,23 @@ async fn a_native_write_wins_over_an_earlier_one_and_releases_no_other_key() {
     let state = writer.with_chitchat(|view| view.self_node_state().clone()).await;
     let expected = [("a", "2"), ("b", "2"), ("c", "2"), ("other", "1"), ("p/new", "2")];
     assert_eq!(state.key_values().collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn native_readers_see_no_state_between_the_writes_under_one_lock() {
+    let (writer, _reader) = pair(&ChannelTransport::default()).await;
+    let (_, mut events) = writer.native().events();
+    writer
+        .with_chitchat(|view| {
+            view.self_node_state().set("key", "intermediate");
+            view.self_node_state().set("key", "final");
+        })
+        .await;
+    sleep(INTERVAL).await;
+
+    let values = std::iter::from_fn(|| events.try_next()).filter_map(|event| match event {
+        Ok(Event::KeySet { value, .. }) => Some(value.to_string()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(values), ["final"]);
 }
