@@ -247,7 +247,7 @@ async fn a_problem_of_the_serving_node_is_the_headline_although_all_are_alive() 
     let harness = stage_with_a_full_disk().await;
     browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until_verdict("The disk is full").await;
-    assert!(browser.text("#problems").await.contains("<i>ENOSPC"));
+    assert!(browser.text("#headline.bad #problems").await.contains("<i>ENOSPC"));
     browser.end(&[]).await;
 }
 

@@ -18,9 +18,21 @@ async fn the_page_may_run_its_own_script_and_load_nothing_from_elsewhere() {
         let response = app.clone().oneshot(request).await.expect("an answer");
         assert!(response.status().is_success(), "{path}: {}", response.status());
         let policy = response.headers()["content-security-policy"].to_str().expect("text");
-        assert!(policy.starts_with("default-src 'none'"), "{policy}");
         let nonce = policy.split("'nonce-").nth(1).and_then(|it| it.split('\'').next());
         let nonce = nonce.expect("a nonce").to_owned();
+        let expected = [
+            "default-src 'none'",
+            &format!("script-src 'nonce-{nonce}'"),
+            &format!("style-src 'nonce-{nonce}'"),
+            "connect-src 'self'",
+            "img-src data:",
+            "base-uri 'none'",
+            "form-action 'none'",
+            "frame-ancestors 'self'",
+            "require-trusted-types-for 'script'",
+        ];
+        assert_eq!(policy, expected.join("; "));
+
         let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");
         let page = String::from_utf8(body.into()).expect("text");
         assert_eq!(page.matches(&format!("nonce=\"{nonce}\"")).count(), 2, "{path}");
