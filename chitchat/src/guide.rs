@@ -6,11 +6,13 @@
 //! [page-calls]: crate#further-reading
 //! [page-certificates]: crate#secrets-and-certificates
 //! [page-configuration]: crate::ChitchatConfigBuilder
-//! [page-cryptography]: crate#features
 //! [page-detection]: crate::FailureDetectorConfig
 //! [page-existing-project]: crate#further-reading
 //! [page-guarantees]: crate#further-reading
 //! [page-metrics]: crate#features
 //! [page-testing]: crate#features
+//! [page-transports]: crate#features
+//! [page-troubleshooting]: crate#further-reading
+//! [page-ttl]: crate::ChitchatHandle::set_with_ttl
 //!
 #![doc = include_str!("guide.md")]

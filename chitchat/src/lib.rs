@@ -213,6 +213,7 @@
 //! - `docs/custom-transports.md` shows how to write a transport.
 //! - `docs/calls.md` shows how to secure your own HTTP, gRPC or QUIC calls between nodes.
 //! - `docs/compatibility.md` covers adding the library to a project with an existing lock file.
+//! - `docs/troubleshooting.md` lists common problems by symptom.
 //!
 //! The `chitchat-admin` crate adds an HTTP API and a live status page.
 

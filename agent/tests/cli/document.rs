@@ -1,4 +1,4 @@
-//! Runs the commands in docs/operating.md, and compares what they print.
+//! Runs the commands in docs/operating.md and docs/troubleshooting.md, and compares their output.
 
 use std::path::Path;
 
@@ -8,7 +8,10 @@ use serde_json::Value;
 
 use crate::process::{Ended, Running, chitchat, run};
 
-const DOCUMENT: &str = include_str!("../../../docs/operating.md");
+const DOCUMENT: &str = concat!(
+    include_str!("../../../docs/operating.md"),
+    include_str!("../../../docs/troubleshooting.md"),
+);
 
 /// A command of the document, and the lines that it prints there.
 type Example = (&'static str, Vec<&'static str>);
