@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use iroh_gossip::proto::PlumtreeConfig;
 
 pub(crate) const USAGE: &str = "usage: NODES WRITES_PER_NODE_AND_SECOND SECONDS \
-    [--value-bytes BYTES] [--round-trip MS] [--graft-timeout MS]";
+    [--value-bytes BYTES] [--round-trip MS] [--graft-timeout MS] [--no-warm-up]";
 
 /// A message stands for a key of this length, and its value.
 pub(crate) const KEY_LEN: usize = 20;
@@ -18,6 +18,7 @@ pub(crate) struct Args {
     pub(crate) length: Duration,
     pub(crate) value_len: usize,
     pub(crate) round_trip: Duration,
+    pub(crate) warms_up: bool,
     graft_timeout: Option<Duration>,
 }
 
@@ -30,16 +31,18 @@ impl Args {
             length: Duration::from_secs(words.next().context("SECONDS is missing")?.parse()?),
             value_len: 20,
             round_trip: Duration::ZERO,
+            warms_up: true,
             graft_timeout: None,
         };
         while let Some(flag) = words.next() {
-            let value = words.next().with_context(|| format!("{flag} needs a value"))?;
+            let mut value = || words.next().with_context(|| format!("{flag} needs a value"));
             match flag.as_str() {
-                "--value-bytes" => args.value_len = value.parse()?,
-                "--round-trip" => args.round_trip = Duration::from_millis(value.parse()?),
+                "--value-bytes" => args.value_len = value()?.parse()?,
+                "--round-trip" => args.round_trip = Duration::from_millis(value()?.parse()?),
                 "--graft-timeout" => {
-                    args.graft_timeout = Some(Duration::from_millis(value.parse()?));
+                    args.graft_timeout = Some(Duration::from_millis(value()?.parse()?));
                 }
+                "--no-warm-up" => args.warms_up = false,
                 _ => anyhow::bail!("there is no flag {flag}"),
             }
         }

@@ -1,5 +1,5 @@
 //! iroh-gossip under the load of the workload `churn`: all nodes in one process with two threads,
-//! on loopback, without a relay or a discovery service. See docs/performance.md.
+//! on loopback, without a relay or a discovery service. See benches/README.md.
 //!
 //! Traffic is that of the loopback interface, so run it on Linux, in a network namespace of its own.
 //! With a round trip, it creates one itself.
@@ -37,6 +37,13 @@ struct Write {
     last_read_at: Instant,
 }
 
+impl Write {
+    /// The time until all other nodes had read it, if they have.
+    fn latency(&self, nodes: usize) -> Option<Duration> {
+        (self.readers + 1 >= nodes).then(|| self.last_read_at - self.at)
+    }
+}
+
 /// All writes, by their numbers.
 #[derive(Clone, Default)]
 struct Book(Arc<Mutex<Vec<Write>>>);
@@ -68,9 +75,12 @@ async fn main() -> anyhow::Result<()> {
         sleep(Duration::from_millis(50)).await;
     }
     sleep(Duration::from_secs(3)).await;
-    // As in `churn`, each node has written before, which opens its congestion windows.
-    let period = Duration::try_from_secs_f64(args.rate.recip()).unwrap_or_default();
-    write(&nodes, &args, WARM_UP.max(period), &book).await?;
+
+    if args.warms_up {
+        // As in `churn`, each node has written before, which opens its congestion windows.
+        let period = Duration::try_from_secs_f64(args.rate.recip()).unwrap_or_default();
+        write(&nodes, &args, WARM_UP.max(period), &book).await?;
+    }
 
     let first = book.with(|writes| writes.len());
     let cpu_before = cpu_ms();
@@ -82,20 +92,20 @@ async fn main() -> anyhow::Result<()> {
     sleep(COOL_DOWN).await;
 
     let written = book.with(|writes| writes.len() - first);
-    let mut delays: Vec<Duration> = book.with(|writes| {
-        let complete = writes[first..].iter().filter(|write| write.readers + 1 >= count);
-        complete.map(|write| write.last_read_at - write.at).collect()
-    });
+    let mut delays: Vec<Duration> = book
+        .with(|writes| writes[first..].iter().filter_map(|write| write.latency(count)).collect());
     delays.sort();
-    let percentile = |share: usize| {
-        delays.get(delays.len() * share / 100).map_or(f64::NAN, |delay| delay.as_secs_f64() * 1e3)
-    };
+    let percentile = |share: usize| millis(delays.get(delays.len() * share / 100).copied());
+    // This write finds all paths cold, whether or not it belongs to a warm-up.
+    let first_latency = book.with(|writes| writes.first()?.latency(count));
+
     println!(
         "iroh-gossip, {count} nodes: {cpu:.2} ms/s and {bytes:.0} bytes/s per node; {} of {written} \
-         writes seen by all, median {:.1} ms, 99 % {:.1} ms",
+         writes seen by all, median {:.1} ms, 99 % {:.1} ms, first write {:.1} ms",
         delays.len(),
         percentile(50),
         percentile(99),
+        millis(first_latency),
     );
     // Closing all endpoints in order would take long.
     std::process::exit(0)
@@ -166,6 +176,10 @@ async fn write(nodes: &[Node], args: &Args, length: Duration, book: &Book) -> an
     }
     sleep_until(begin + length).await;
     Ok(())
+}
+
+fn millis(latency: Option<Duration>) -> f64 {
+    latency.map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3)
 }
 
 fn cpu_ms() -> f64 {

@@ -89,6 +89,10 @@ pub(crate) struct Churn {
           value_parser = clap::value_parser!(u64).range(..=2_000))]
     pub(crate) round_trip: u64,
 
+    /// Measure from the first write, instead of letting every node write first.
+    #[arg(long)]
+    pub(crate) no_warm_up: bool,
+
     /// Intervals to measure.
     #[arg(long, default_value_t = 20, value_parser = some())]
     pub(crate) rounds: u32,

@@ -1,6 +1,5 @@
 //! All nodes write constantly.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,12 +16,12 @@ use crate::workloads::cost_per_node;
 use crate::workloads::steady::settled;
 use crate::world::{PREFIX, World};
 
-/// Each value starts with a label of this length: a letter, and the number of its write.
+/// Each value starts with a label of this length: `w`, and the number of its write.
 const LABEL_LEN: usize = 20;
 
-/// Tracks how writes spread.
+/// Tracks how writes spread. The number of a write is its index.
 #[derive(Default)]
-struct Book(Mutex<HashMap<u64, Write>>);
+struct Book(Mutex<Vec<Write>>);
 
 struct Write {
     at: Instant,
@@ -31,19 +30,30 @@ struct Write {
     last: Instant,
 }
 
+impl Write {
+    /// The time until all `arrivals` values had arrived, if they have.
+    fn latency(&self, arrivals: usize) -> Option<Duration> {
+        (self.seen >= arrivals).then(|| self.last - self.at)
+    }
+}
+
 impl Book {
-    fn with<T>(&self, work: impl FnOnce(&mut HashMap<u64, Write>) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut Vec<Write>) -> T) -> T {
         work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn written(&self, number: u64) {
-        let now = Instant::now();
-        self.with(|writes| writes.insert(number, Write { at: now, seen: 0, last: now }));
+    fn len(&self) -> usize {
+        self.with(|writes| writes.len())
     }
 
-    fn seen(&self, number: u64) {
+    fn written(&self) {
+        let now = Instant::now();
+        self.with(|writes| writes.push(Write { at: now, seen: 0, last: now }));
+    }
+
+    fn seen(&self, number: usize) {
         self.with(|writes| {
-            if let Some(write) = writes.get_mut(&number) {
+            if let Some(write) = writes.get_mut(number) {
                 write.seen += 1;
                 write.last = Instant::now();
             }
@@ -83,20 +93,26 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     let phases: Vec<Duration> = (0..nodes).map(|_| period.mul_f64(world.rng.random())).collect();
     let world = world;
     let length = world.interval * args.rounds;
-    // Writes without measuring until the load is steady.
-    let warm = world.interval * 5;
-    world.run(write(&world, None, args, period, &phases, warm));
-    let cost =
-        world.cost_of(|world| world.run(write(world, Some(&book), args, period, &phases, length)));
+
+    if !args.no_warm_up {
+        world.run(write(&world, &book, args, period, &phases, world.interval * 5));
+    }
+    let warm_up_writes = book.len();
+
+    let cost = world.cost_of(|world| world.run(write(world, &book, args, period, &phases, length)));
     // The last writes are still spreading.
     world.pass(world.interval * 15);
 
     let arrivals = (nodes - 1) * args.batch as usize;
     let mut taken: Vec<f64> = book.with(|writes| {
-        let complete = writes.values().filter(|write| write.seen >= arrivals);
-        complete.map(|write| (write.last - write.at).div_duration_f64(world.interval)).collect()
+        let latencies = writes[warm_up_writes..].iter().filter_map(|write| write.latency(arrivals));
+        latencies.map(|latency| latency.div_duration_f64(world.interval)).collect()
     });
     taken.sort_by(f64::total_cmp);
+    // This write finds all paths cold, whether or not it belongs to a warm-up.
+    let first_latency = book.with(|writes| writes.first()?.latency(arrivals));
+    let first_ms = first_latency.map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3);
+
     cost_per_node(&mut line, &world, &cost);
     let cpu_ms = cost.cpu.as_secs_f64() * 1e3;
     line.figure("cpu_ms_per_node_s", cpu_ms / nodes as f64 / cost.length.as_secs_f64());
@@ -105,8 +121,9 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     line.figure("dials_per_node_since_start", since_start.dials_per_node(nodes));
     let memory = resident().saturating_sub(resident_before);
     line.figure("rss_kib_per_node", memory as f64 / 1_024.0 / nodes as f64);
-    line.count("writes", book.with(|writes| writes.len() as u64));
+    line.count("writes", (book.len() - warm_up_writes) as u64);
     line.count("writes_seen_by_all", taken.len() as u64);
+    line.figure("ms_until_all_saw_first", first_ms);
     line.figure("ms_until_all_saw_p50", quantile(&taken, 0.5) * world.interval.as_secs_f64() * 1e3);
     line.figure("intervals_until_all_saw_p50", quantile(&taken, 0.5));
     line.figure("intervals_until_all_saw_p99", quantile(&taken, 0.99));
@@ -117,7 +134,7 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
 /// Writes on all nodes for so long.
 async fn write<S: KeyValueStore>(
     world: &World<S>,
-    book: Option<&Book>,
+    book: &Book,
     args: &Churn,
     period: Duration,
     phases: &[Duration],
@@ -126,9 +143,7 @@ async fn write<S: KeyValueStore>(
     let mut order: Vec<(Duration, usize)> = phases.iter().copied().zip(0..).collect();
     order.sort();
     let begin = Instant::now();
-    let mut number: u64 = 0;
-    let mark = if book.is_some() { 'w' } else { 'v' };
-    let mut rng = StdRng::seed_from_u64(args.common.seed ^ u64::from(mark));
+    let mut rng = StdRng::seed_from_u64(args.common.seed ^ book.len() as u64);
     let batch_len = args.batch as usize;
     let mut tick = interval(period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Burst);
@@ -139,17 +154,14 @@ async fn write<S: KeyValueStore>(
         }
         for (phase, index) in &order {
             sleep((at + *phase).saturating_duration_since(Instant::now())).await;
-            let label = format!("{mark}{number:019}");
+            let label = format!("w{:019}", book.len());
             let entry = |offset| {
                 let key = World::<S>::key((turn * batch_len + offset) % args.keys as usize);
                 (key, value(&label, args.value_bytes as usize, &mut rng))
             };
             let batch = (0..batch_len).map(entry).collect();
-            if let Some(book) = book {
-                book.written(number);
-            }
+            book.written();
             S::set_many(&world.nodes[*index], batch).await;
-            number += 1;
         }
     }
 }
