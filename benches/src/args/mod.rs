@@ -223,7 +223,10 @@ impl Bench {
             (Bench::Churn(args), _) if args.value_bytes > MAX_VALUE_IN_DATAGRAM => {
                 matches!(
                     transport,
-                    TransportKind::Quic | TransportKind::TcpTls | TransportKind::Auto
+                    TransportKind::Quic
+                        | TransportKind::TcpTls
+                        | TransportKind::Auto
+                        | TransportKind::Tunnel
                 )
             }
             _ => true,

@@ -30,6 +30,8 @@ pub(crate) enum TransportKind {
     TcpTls,
     /// QUIC with a fallback to TCP, each node with a certificate.
     Auto,
+    /// A tunnel over bare TCP streams, each node with a certificate.
+    Tunnel,
 }
 
 /// One run of a node.
@@ -103,6 +105,7 @@ pub(crate) trait Subject: 'static {
             TransportKind::Memory | TransportKind::Udp => Self::NAME.to_owned(),
             TransportKind::Quic => format!("{} over QUIC", Self::NAME),
             TransportKind::Auto => format!("{} over auto", Self::NAME),
+            TransportKind::Tunnel => format!("{} over a tunnel", Self::NAME),
             TransportKind::TcpTls => format!("{} over TCP with TLS", Self::NAME),
         }
     }

@@ -170,7 +170,10 @@ impl<const COMPRESSED: bool> Subject for Original<COMPRESSED> {
         let inner: Arc<dyn Transport> = match kind {
             TransportKind::Memory => Arc::new(ChannelTransport::with_mtu(MAX_DATAGRAM)),
             TransportKind::Udp => Arc::new(UdpTransport),
-            TransportKind::Quic | TransportKind::TcpTls | TransportKind::Auto => {
+            TransportKind::Quic
+            | TransportKind::TcpTls
+            | TransportKind::Auto
+            | TransportKind::Tunnel => {
                 anyhow::bail!("{} has no such transport", Self::NAME)
             }
         };

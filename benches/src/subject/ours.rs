@@ -11,8 +11,10 @@ use chitchat::tcp::TlsTcpTransport;
 use chitchat::testing::{Cluster, ClusterBuilder};
 use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
+use chitchat::tunnel::{AcceptError, TunnelTransport};
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, KeyEvent, NodeStatus};
+use tokio::net::TcpListener;
 
 use crate::machine::thread_time;
 use crate::subject::{KeyValueStore, NodeSpec, OnChange, Peer, Subject, Traffic, TransportKind};
@@ -27,7 +29,7 @@ const PREFERRED_LEN: usize = 1_400;
 pub(crate) enum Network {
     Memory(MemoryNetwork),
     Udp,
-    /// QUIC, TCP with TLS, or both.
+    /// Any transport with mutual TLS.
     Secure {
         kind: TransportKind,
         ca: Box<ClusterCa>,
@@ -45,7 +47,10 @@ impl Subject for Ours {
         Ok(match kind {
             TransportKind::Memory => Network::Memory(MemoryNetwork::new(seed)),
             TransportKind::Udp => Network::Udp,
-            TransportKind::Quic | TransportKind::TcpTls | TransportKind::Auto => Network::Secure {
+            TransportKind::Quic
+            | TransportKind::TcpTls
+            | TransportKind::Auto
+            | TransportKind::Tunnel => Network::Secure {
                 kind,
                 ca: Box::new(ClusterCa::generate(CLUSTER)?),
                 issuing: AtomicU64::new(0),
@@ -100,6 +105,9 @@ impl Subject for Ours {
                     TransportKind::Quic => {
                         chitchat::spawn(config, QuicTransport::new(identity)).await?
                     }
+                    TransportKind::Tunnel => {
+                        chitchat::spawn(config, tunnel(identity, spec.peer.addr).await?).await?
+                    }
                     _ => chitchat::spawn(config, TlsTcpTransport::new(identity)).await?,
                 }
             }
@@ -136,6 +144,26 @@ impl Subject for Ours {
             }
         });
     }
+}
+
+/// A tunnel over bare TCP, so that a comparison with `tcp-tls` shows the cost of the tunnel itself.
+async fn tunnel(identity: TlsConfig, addr: SocketAddr) -> anyhow::Result<TunnelTransport> {
+    let listener = TcpListener::bind(addr).await?;
+    let transport = TunnelTransport::new(identity, |to| async move { to.connect_tcp().await });
+    let acceptor = transport.acceptor();
+
+    tokio::spawn(async move {
+        while let Ok((stream, client)) = listener.accept().await {
+            let admission = acceptor.accept(Some(client), async move {
+                stream.set_nodelay(true)?;
+                Ok(stream)
+            });
+            if matches!(admission, Err(AcceptError::Stopped)) {
+                break;
+            }
+        }
+    });
+    Ok(transport)
 }
 
 impl KeyValueStore for Ours {
