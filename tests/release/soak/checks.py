@@ -9,7 +9,7 @@ from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
-from .harness import LONG_LIVED, Node, Harness
+from .harness import LONG_LIVED, Harness, Node
 
 # Seconds. The shortest quiet time lets failure detectors finish what a trouble has begun.
 MIN_QUIET = 5

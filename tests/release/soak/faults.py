@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from . import load
+from .harness import LONG_LIVED, Harness, Node
 from .network import MAIN_SWITCH, OTHER_SWITCH
-from .harness import LONG_LIVED, Node, Harness
 
 
 def pick_victim(harness: Harness, nodes: list[Node]) -> Node:

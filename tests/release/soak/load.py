@@ -4,7 +4,7 @@ import base64
 import random
 import time
 
-from .harness import Node, Harness
+from .harness import Harness, Node
 
 STEPS_PER_SECOND = 4
 MAX_SMALL_KEYS = 40
