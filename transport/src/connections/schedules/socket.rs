@@ -27,7 +27,7 @@ pub(super) enum Frame {
 }
 
 /// A frame and its time of arrival.
-type InFlight = (Instant, Frame);
+type InTransit = (Instant, Frame);
 
 #[derive(Debug)]
 pub(super) struct Socket {
@@ -36,10 +36,10 @@ pub(super) struct Socket {
     /// The way that was dialled.
     dialled: Path,
     network: Arc<Network>,
-    to_peer: UnboundedSender<InFlight>,
-    to_self: UnboundedSender<InFlight>,
-    incoming: UnboundedReceiver<InFlight>,
-    next: Option<InFlight>,
+    to_peer: UnboundedSender<InTransit>,
+    to_self: UnboundedSender<InTransit>,
+    incoming: UnboundedReceiver<InTransit>,
+    next: Option<InTransit>,
 }
 
 impl Socket {
