@@ -25,7 +25,9 @@ def write_batch(harness: Harness, node: Node) -> None:
     """Sets keys with new names, and deletes the oldest ones."""
     first = harness.counts["writes"]
     numbers = range(first, first + harness.rng.randint(1, 20))
-    values = {f"small/{number}": text(harness.rng, harness.rng.randrange(200)) for number in numbers}
+    values = {
+        f"small/{number}": text(harness.rng, harness.rng.randrange(200)) for number in numbers
+    }
     old = [key for key in node.keys if key.startswith("small/")]
     harness.change(node, values, old[: len(values) - MAX_SMALL_KEYS])
 

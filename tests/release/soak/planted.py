@@ -34,7 +34,9 @@ def leaks(harness: Harness) -> None:
     for _ in range(3):
         value = load.text(harness.rng, load.MAX_VALUE_LEN)
         harness.change(node, {f"planted/{harness.counts['writes']}": value}, [])
-        harness.cluster.spawn("clients", harness.binary, "watch", f"--socket={node.name}.sock", "none")
+        harness.cluster.spawn(
+            "clients", harness.binary, "watch", f"--socket={node.name}.sock", "none"
+        )
 
 
 FAULTS = {"lost-write": lost_write, "false-death": false_death, "leaks": leaks}
