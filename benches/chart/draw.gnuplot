@@ -4,7 +4,7 @@ set output "docs/figures/delay-by-size.svg"
 set datafile separator comma
 data = "benches/chart/delays.csv"
 
-set title "Propagation latency: 20 nodes, 50 ms round trip (median and range of three runs)"
+set title "Propagation latency on warm paths: 20 nodes, 50 ms round trip (median and range of 3 runs)"
 set logscale xy
 set xrange [70:1500000]
 set yrange [30:3000]

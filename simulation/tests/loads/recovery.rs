@@ -1,5 +1,5 @@
 //! Changes the conditions under a running load. The times in which latency and traffic must recover
-//! are those that `docs/performance.md` states.
+//! are those that `benches/README.md` states.
 
 use chitchat_simulation::quick_or_full;
 
