@@ -101,21 +101,21 @@ struct List {
     signature: Vec<u8>,
 }
 
-/// The lists in use: only the newest for each issuer and scope.
+/// The lists in use. For each issuer and scope, the newest genuine one applies.
 #[derive(Debug, Default)]
 pub(crate) struct RevocationLists {
     /// Sorted newest first, because webpki uses the first one that matches.
     lists: Vec<List>,
-    /// Lists that name an anchor, but that another key has signed, sorted newest first. On a path
-    /// with that key, they apply instead of the anchor's. Older ones are kept, since any may be
-    /// forged.
+    /// Unverified lists, sorted newest first, which apply if a path's issuer has not signed the one
+    /// in `lists`. They either name an anchor but are of another key, or are superseded by a list
+    /// that may turn out to be forged.
     alternatives: Vec<List>,
     /// Whether several keys share an issuer's name, so that the name does not identify the list.
     has_ambiguous_issuers: bool,
 }
 
 impl RevocationLists {
-    /// Adds a list, unless there is a newer one of its issuer and scope.
+    /// Adds a list, which supersedes older ones of its issuer and scope.
     pub(crate) fn add(
         &mut self,
         der: &[u8],
@@ -125,8 +125,13 @@ impl RevocationLists {
         let list = List::load(der, anchors, provider)?;
 
         match self.lists.iter_mut().find(|other| other.is_same_series(&list)) {
-            Some(other) if list.is_newer_than(other) => *other = list,
-            Some(_) => {}
+            Some(other) => {
+                let older =
+                    if list.is_newer_than(other) { std::mem::replace(other, list) } else { list };
+                if !older.is_verified() {
+                    self.add_alternative(older);
+                }
+            }
             None => {
                 self.has_ambiguous_issuers |= list.shares_name_with_other_anchor(anchors)
                     || self.lists.iter().any(|other| other.same_name_and_scope(&list));
@@ -163,9 +168,13 @@ impl RevocationLists {
             }
         }
 
+        self.add_alternative(list);
+        Ok(())
+    }
+
+    fn add_alternative(&mut self, list: List) {
         let at = self.alternatives.partition_point(|other| !list.is_newer_than(other));
         self.alternatives.insert(at, list);
-        Ok(())
     }
 
     /// Returns the lists that an anchor has signed.
@@ -177,7 +186,7 @@ impl RevocationLists {
 
     /// Returns a list and its alternatives. The first that a path's issuer has signed applies.
     fn candidates<'a>(&'a self, list: &'a List) -> impl Iterator<Item = &'a List> {
-        let alternatives = self.alternatives.iter().filter(|other| other.same_name_and_scope(list));
+        let alternatives = self.alternatives.iter().filter(|other| other.is_alternative_to(list));
         std::iter::once(list).chain(alternatives)
     }
 
@@ -225,8 +234,8 @@ impl RevocationLists {
     /// Describes the newest list of each issuer, key and scope.
     pub(crate) fn infos(&self) -> impl Iterator<Item = &RevocationListInfo> {
         let of_other_keys = self.alternatives.iter().enumerate().filter_map(|(at, list)| {
-            let is_superseded =
-                self.alternatives[..at].iter().any(|newer| newer.is_same_series(list));
+            let mut preferred = self.lists.iter().chain(&self.alternatives[..at]);
+            let is_superseded = preferred.any(|other| other.is_same_series(list));
             (!is_superseded).then_some(list)
         });
         self.lists.iter().chain(of_other_keys).map(|list| &list.info)
@@ -282,11 +291,12 @@ impl RevocationLists {
         path: &VerifiedPath<'_>,
         provider: &CryptoProvider,
     ) -> &'a List {
-        let Some(unverified) = self.candidates(list).nth(1) else { return list };
+        let Some(alternative) = self.candidates(list).nth(1) else { return list };
         let issued = with_issuer_keys(path).find(|(cert, _)| cert.issuer() == list.crl.issuer());
         let Some((_, key)) = issued else { return list };
 
-        self.candidates(list).find(|it| it.is_signed_by(&key, provider)).unwrap_or(unverified)
+        let genuine = self.candidates(list).find(|other| other.is_signed_by(&key, provider));
+        genuine.unwrap_or(if list.is_verified() { alternative } else { list })
     }
 }
 
@@ -388,6 +398,23 @@ impl List {
                 (None, None) => self.key_id == other.key_id,
                 (one, another) => one == another,
             }
+    }
+
+    /// Returns whether an anchor's signature was verified when the list was loaded.
+    fn is_verified(&self) -> bool {
+        self.anchor_key.is_some()
+    }
+
+    /// Returns whether this list may apply in place of `preferred`.
+    ///
+    /// The keys of a CA that is no anchor each have their own list. An older list of one key must
+    /// not stand in for that of another, or it would apply alongside its own successor.
+    fn is_alternative_to(&self, preferred: &List) -> bool {
+        if preferred.is_verified() {
+            self.same_name_and_scope(preferred)
+        } else {
+            self.is_same_series(preferred)
+        }
     }
 
     /// Compares CRL numbers (RFC 5280, section 5.2.3), and then dates.

@@ -43,6 +43,26 @@ impl Issuer {
         der.into()
     }
 
+    /// Returns an empty list with a distribution point, which the other lists lack.
+    fn list_of_another_scope(&self) -> List {
+        let uris = vec!["http://example.org/other.crl".to_owned()];
+        let params = rcgen::CertificateRevocationListParams {
+            this_update: in_days(1).into(),
+            next_update: in_days(2).into(),
+            crl_number: 1.into(),
+            issuing_distribution_point: Some(rcgen::CrlIssuingDistributionPoint {
+                distribution_point: rcgen::CrlDistributionPoint { uris },
+                scope: None,
+            }),
+            revoked_certs: Vec::new(),
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+
+        let key = rcgen::KeyPair::from_pem(&self.ca.key_pem()).unwrap();
+        let signer = rcgen::Issuer::from_ca_cert_der(self.ca.certificate(), key).unwrap();
+        params.signed_by(&signer).unwrap().into()
+    }
+
     /// Returns how a node treats `good` and `bad`.
     fn verdicts(&self, config: &TlsConfig) -> [&'static str; 2] {
         let us = config.bind_unchecked("c", "us").unwrap().current();
@@ -137,10 +157,24 @@ fn a_forged_list_neither_revokes_a_node_nor_supersedes_a_genuine_list() {
     let (root, [old, new]) = hierarchy();
     let mut lists = [old.list(), new.list(), old.forged_list(), old.numbered_list(4, &old.good)];
 
+    for file in [&[&root][..], &[&root, &new.ca]] {
+        for _ in 0..lists.len() {
+            lists.rotate_left(1);
+            let config = load(file, &lists).unwrap();
+            assert_eq!([old.verdicts(&config), new.verdicts(&config)], [LIST_APPLIES; 2]);
+        }
+    }
+}
+
+/// webpki reads only the most recent list, which here is valid and empty.
+#[test]
+fn a_forged_list_hides_no_revocation_behind_a_list_of_another_scope() {
+    let (root, [issuer]) = hierarchy();
+    let mut lists = [issuer.list(), issuer.forged_list(), issuer.list_of_another_scope()];
+
     for _ in 0..lists.len() {
         lists.rotate_left(1);
-        let config = load(&[&root, &new.ca], &lists).unwrap();
-        assert_eq!([old.verdicts(&config), new.verdicts(&config)], [LIST_APPLIES; 2]);
+        assert_eq!(issuer.verdicts(&load(&[&root], &lists).unwrap()), LIST_APPLIES);
     }
 }
 
@@ -182,21 +216,7 @@ fn the_list_of_another_key_is_rejected_if_the_cas_issuer_is_not_trusted() {
 #[test]
 fn the_list_of_another_key_is_rejected_if_it_has_another_scope() {
     let (root, [old, new]) = hierarchy();
-    let uris = vec!["http://example.org/old.crl".to_owned()];
-    let params = rcgen::CertificateRevocationListParams {
-        this_update: now().into(),
-        next_update: in_days(1).into(),
-        crl_number: 1.into(),
-        issuing_distribution_point: Some(rcgen::CrlIssuingDistributionPoint {
-            distribution_point: rcgen::CrlDistributionPoint { uris },
-            scope: None,
-        }),
-        revoked_certs: Vec::new(),
-        key_identifier_method: rcgen::KeyIdMethod::Sha256,
-    };
-    let key = rcgen::KeyPair::from_pem(&old.ca.key_pem()).unwrap();
-    let signer = rcgen::Issuer::from_ca_cert_der(old.ca.certificate(), key).unwrap();
-    let lists = [params.signed_by(&signer).unwrap().into(), old.list(), new.list()];
+    let lists = [old.list_of_another_scope(), old.list(), new.list()];
 
     assert!(is_not_signed(load(&[&root, &new.ca], &lists)));
     load(&[&root, &old.ca, &new.ca], &lists).unwrap();
