@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
     let mut rest = text.trim_end();
     loop {
         let (number, from_unit) = split_before(rest, char::is_alphabetic);
-        let (unit, after_unit) = split_before(from_unit, |it| !it.is_alphabetic());
+        let (unit, after_unit) = split_before(from_unit, |character| !character.is_alphabetic());
         total = total.checked_add(parse_term(number, unit)?).ok_or(OUT_OF_RANGE)?;
 
         if after_unit.is_empty() {
@@ -49,7 +49,7 @@ fn split_before(text: &str, is_next: impl Fn(char) -> bool) -> (&str, &str) {
 fn parse_term(number: &str, unit: &str) -> Result<Duration, &'static str> {
     let number = number.replace(char::is_whitespace, "");
     let (whole, fraction) = number.split_once('.').unwrap_or((&number, "0"));
-    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     if !is_digits(whole) || !is_digits(fraction) {
         return Err("a number is missing or invalid");
     }
@@ -94,7 +94,10 @@ mod tests {
         let mut texts = vec![String::new()];
         for _ in 0..5 {
             let tokens = ["", "0", "15", ".", " ", "m", "s", "+", "é"];
-            texts = texts.iter().flat_map(|text| tokens.map(|it| format!("{text}{it}"))).collect();
+            texts = texts
+                .iter()
+                .flat_map(|text| tokens.map(|token| format!("{text}{token}")))
+                .collect();
         }
         texts.iter().for_each(|text| assert_same_as_command_line(text));
     }

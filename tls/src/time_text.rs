@@ -12,7 +12,8 @@ pub(crate) struct Utc(pub(crate) SystemTime);
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs());
-        let time = seconds.and_then(|it| ASN1Time::from_timestamp(it.try_into().ok()?).ok());
+        let time =
+            seconds.and_then(|seconds| ASN1Time::from_timestamp(seconds.try_into().ok()?).ok());
         let Some(time) = time.map(|time| time.to_datetime()) else {
             return f.write_str("a time out of range");
         };

@@ -128,7 +128,8 @@ fn the_keys_of_a_batch_change_only_while_its_journal_is_on_disk() {
 
 #[test]
 fn a_reload_removes_stored_keys_only_while_its_journal_is_on_disk() {
-    let (config, state) = (Folder::with(""), crate::short_folder());
+    let config = Folder::with("");
+    let state = crate::short_folder();
     let flag = format!("--config={}", config.file().display());
     let Some(mut traced) = Traced::start("a", state.path(), &[&flag]) else { return };
     traced.agent.run(&["set", "zone=a", "tier=a"]).success();
@@ -183,7 +184,8 @@ fn a_remembered_broadcast_is_synced_before_its_command_starts() {
     if !has_strace() {
         return;
     }
-    let (agent, folder) = (Agent::start("a", &[]), crate::short_folder());
+    let agent = Agent::start("a", &[]);
+    let folder = crate::short_folder();
     send(&agent, "reboot");
 
     let mut strace = Command::new("strace");

@@ -90,7 +90,8 @@ fn a_cluster_behind_nginx_survives_its_restart() {
         return eprintln!("skipped: nginx is not installed");
     }
 
-    let (directory, proxy) = (tempfile::tempdir().unwrap(), reserved_addr());
+    let directory = tempfile::tempdir().unwrap();
+    let proxy = reserved_addr();
     let secret = generate_secret().unwrap();
     let mut nodes = NODES.map(|(node_id, _)| Node::start(node_id, &secret, proxy));
     write_config(directory.path(), proxy, nodes.each_mut().map(Node::result));
@@ -131,7 +132,8 @@ async fn node_process() {
                 node.set("value", &value).unwrap();
                 until("the values of all nodes", || {
                     let state = node.snapshot();
-                    let owners = state.live_nodes().filter(|it| it.get("value") == Some(&value));
+                    let owners =
+                        state.live_nodes().filter(|node| node.get("value") == Some(&value));
                     owners.count() == NODES.len()
                 })
                 .await;

@@ -5,7 +5,8 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_short_message_overtakes_a_long_one_that_has_begun() {
     let _frozen = freeze();
-    let (a, (listener, addr)) = (End::open("a").await, listener().await);
+    let a = End::open("a").await;
+    let (listener, addr) = listener().await;
     // Otherwise the kernel could buffer the whole long message.
     socket2::SockRef::from(&listener).set_recv_buffer_size(32 << 10).unwrap();
     let to = Destination::node("b", [addr]);

@@ -28,7 +28,8 @@ fn open_with_low_limits() -> End {
 
 #[tokio::test(start_paused = true)]
 async fn clients_are_only_admitted_while_the_node_runs() {
-    let (pipes, token) = (Pipes::new(1_024), Arc::default());
+    let pipes = Pipes::new(1_024);
+    let token = Arc::default();
     let transport = pipes.tunnel("a");
     let acceptor = transport.acceptor();
     assert_eq!(stall(&acceptor, None, &token), Err(AcceptError::NotStarted));
@@ -48,7 +49,8 @@ async fn clients_are_only_admitted_while_the_node_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn upgrades_count_against_the_limits_and_time_out() {
-    let (node, token) = (open_with_low_limits(), Arc::default());
+    let node = open_with_low_limits();
+    let token = Arc::default();
     let admitted =
         |client| (0..10).filter(|_| stall(&node.acceptor, client, &token).is_ok()).count();
 
@@ -64,7 +66,8 @@ async fn upgrades_count_against_the_limits_and_time_out() {
 
 #[tokio::test(start_paused = true)]
 async fn busy_responses_are_limited_in_number_and_time() {
-    let (node, token) = (open_with_low_limits(), Arc::new(()));
+    let node = open_with_low_limits();
+    let token = Arc::new(());
 
     let hub = node.acceptor.running_hub().unwrap();
     for _ in 0..100 {
@@ -80,7 +83,8 @@ async fn busy_responses_are_limited_in_number_and_time() {
 async fn a_client_learns_that_a_node_is_busy() {
     // The buffer is much smaller than the client's greeting.
     let pipes = Pipes::new(64);
-    let (client, slow) = (pipes.open("a"), pipes.open("slow"));
+    let client = pipes.open("a");
+    let slow = pipes.open("slow");
     let hub = slow.acceptor.running_hub().unwrap();
     is_turned_away_and_comes_back((&client.sender, client.inbox), (&hub, slow.inbox)).await;
 }

@@ -14,7 +14,8 @@ where
 {
     let pipes = Pipes::new(1_024);
     let mut healthy = pipes.open("healthy");
-    let (network, addr) = (pipes.clone(), healthy.addr);
+    let network = pipes.clone();
+    let addr = healthy.addr;
     let transport = TunnelTransport::new(pipes.identity("a"), move |to| {
         let connect = || network.connect(addr);
         match to.node_id.as_deref() {
@@ -74,7 +75,9 @@ async fn a_refused_connection_is_no_crash_unless_the_connector_says_so() {
 
     let mut dialler = dial_through(|_| async { Err(TunnelError::refused()) }).await;
     let mut received = std::iter::from_fn(|| dialler.inbox.try_recv());
-    assert!(received.any(|it| matches!(it, Inbound::Refused { addr, .. } if addr == host(2))));
+    assert!(
+        received.any(|event| matches!(event, Inbound::Refused { addr, .. } if addr == host(2)))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,7 +107,8 @@ async fn a_stream_to_the_wrong_node_is_reported_with_both_names() {
 #[tokio::test(start_paused = true)]
 async fn a_client_without_an_address_is_not_dialled_there() {
     let pipes = Pipes::new(1_024);
-    let (a, mut b) = (pipes.open("a"), pipes.open("b"));
+    let a = pipes.open("a");
+    let mut b = pipes.open("b");
     a.greet("b", b.addr);
     let source = b.message().await.from.remote();
     a.sender.close().await;

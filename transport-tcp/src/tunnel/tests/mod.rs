@@ -72,7 +72,8 @@ impl Pipes {
     }
 
     fn open_with(&self, node_id: &str, transport: TunnelTransport) -> End {
-        let (addr, acceptor) = (self.serve(&transport, host(1)), transport.acceptor());
+        let addr = self.serve(&transport, host(1));
+        let acceptor = transport.acceptor();
         let (sender, inbox) =
             transport.start(OpenOptions::new(CLUSTER, node_id, vec![addr])).unwrap();
         End { addr, acceptor, sender, inbox }
@@ -122,7 +123,8 @@ impl End {
 #[tokio::test(start_paused = true)]
 async fn nodes_connect_through_a_buffer_of_one_byte() {
     let pipes = Pipes::new(1);
-    let (mut a, mut b) = (pipes.open("a"), pipes.open("b"));
+    let mut a = pipes.open("a");
+    let mut b = pipes.open("b");
 
     a.greet("b", b.addr);
     let request = b.message().await;
@@ -137,7 +139,8 @@ async fn a_renewed_certificate_replaces_the_connection() {
     let pipes = Pipes::new(1_024);
     let transport = pipes.tunnel("a");
     let identity = transport.identity.clone();
-    let (a, mut b) = (pipes.open_with("a", transport), pipes.open("b"));
+    let a = pipes.open_with("a", transport);
+    let mut b = pipes.open("b");
     a.greet("b", b.addr);
     let before = b.message().await.from;
 

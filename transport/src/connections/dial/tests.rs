@@ -258,7 +258,8 @@ async fn a_slow_connection_outlives_its_replacement_and_gets_more_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_round_trip_is_not_taken_for_a_broken_path() {
-    let (harness, round_trip) = (Harness::new(), Duration::from_millis(600));
+    let harness = Harness::new();
+    let round_trip = Duration::from_millis(600);
     harness.place(7, "far", round_trip);
     harness.place(8, "far", Duration::ZERO);
     harness.dial([7]).await;
@@ -318,7 +319,8 @@ async fn a_slow_handshake_does_not_slow_the_failover_for_good() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_node_begins_only_the_handshakes_that_end_while_their_clients_wait() {
-    let (harness, begin) = (Harness::new(), Instant::now());
+    let harness = Harness::new();
+    let begin = Instant::now();
     let ends = Arc::new(Mutex::new(Vec::new()));
     for host in 0..100 {
         let (client, ends) = (SocketAddr::from(([198, 51, 100, host], 7)), Arc::clone(&ends));
