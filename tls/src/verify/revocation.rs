@@ -291,12 +291,12 @@ impl RevocationLists {
         path: &VerifiedPath<'_>,
         provider: &CryptoProvider,
     ) -> &'a List {
-        let Some(alternative) = self.candidates(list).nth(1) else { return list };
+        let Some(unverified) = self.candidates(list).nth(1) else { return list };
         let issued = with_issuer_keys(path).find(|(cert, _)| cert.issuer() == list.crl.issuer());
         let Some((_, key)) = issued else { return list };
 
         let genuine = self.candidates(list).find(|other| other.is_signed_by(&key, provider));
-        genuine.unwrap_or(if list.is_verified() { alternative } else { list })
+        genuine.unwrap_or(unverified)
     }
 }
 
