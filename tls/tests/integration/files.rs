@@ -119,6 +119,17 @@ fn a_reload_does_not_replace_an_appended_list_by_an_unusable_one() {
 }
 
 #[test]
+fn a_list_that_was_unusable_from_the_start_does_not_block_a_reload() {
+    let folder = TempDir::new().unwrap();
+    let content = text("ca.pem") + &text("version-1.crl");
+    let config = with_ca(write(&folder, "ca", &content)).build().unwrap();
+
+    write(&folder, "ca", content + &text("p521.pem"));
+    config.reload().unwrap();
+    assert_eq!(config.bind_unchecked("c", "n").unwrap().current().trust_anchors().len(), 2);
+}
+
+#[test]
 fn the_development_ca_is_read_in_the_same_forms() {
     let (folder, ca) = (TempDir::new().unwrap(), crate::common::ca());
     write(&folder, "ca.pem", [BOM, ca.certificate_pem()].concat());

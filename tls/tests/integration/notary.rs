@@ -124,6 +124,21 @@ fn an_unsupported_signature_scheme_is_not_a_forgery() {
     assert!(matches!(verdict, Err(NotaryError::Untrusted { .. })), "{verdict:?}");
 }
 
+#[test]
+fn at_most_ten_certificates_are_decoded() {
+    let ca = ca();
+    let credential = Credential::new(&ca.issue("peer").unwrap(), KEY);
+    let len = u32::try_from(credential.certificate.len()).unwrap();
+    let certificate = [&len.to_le_bytes()[..], &credential.certificate].concat();
+    let verdict_for = |count: usize| {
+        let bytes = [credential.encode(), certificate.repeat(count - 1)].concat();
+        notary(&ca, "us").admit("peer", CLAIM, &bytes, Duration::ZERO)
+    };
+
+    assert!(matches!(verdict_for(10), Err(NotaryError::Untrusted { .. })));
+    assert_eq!(verdict_for(11), Err(NotaryError::Forged));
+}
+
 struct Ed25519Key(PublicKey);
 
 impl rcgen::PublicKeyData for Ed25519Key {
