@@ -28,6 +28,8 @@ pub(super) struct Faults {
     pub(super) recv: Mutex<VecDeque<i32>>,
     /// The error of every send to one address.
     to: Mutex<Option<(SocketAddr, i32)>>,
+    /// A source address that the host no longer has.
+    lost_source: Mutex<Option<IpAddr>>,
     open: Mutex<VecDeque<i32>>,
     opened: Mutex<Vec<SocketAddr>>,
 }
@@ -73,6 +75,9 @@ impl Datagrams for FaultySocket {
         next(&self.faults.send)?;
         if let Some((_, errno)) = self.faults.to.lock().unwrap().filter(|(addr, _)| *addr == to) {
             return Err(io::Error::from_raw_os_error(errno));
+        }
+        if source.is_some() && source == *self.faults.lost_source.lock().unwrap() {
+            return Err(Errno::NETUNREACH.into());
         }
         self.inner.try_send_to(bytes, to, source)
     }
@@ -246,6 +251,43 @@ async fn a_destination_that_keeps_failing_is_unreachable_and_the_socket_stays_op
         };
         assert_eq!(reported, addr);
     }
+}
+
+#[tokio::test]
+async fn a_datagram_is_dropped_once_all_addresses_of_its_destination_have_failed() {
+    const ERRORS: usize = 100;
+    let ((sender, _inbox), faults) = faulty();
+    let peers = [sound().await, sound().await];
+    let addrs = peers.each_ref().map(|peer| peer.0.local_addrs()[0]);
+    faults.send.lock().unwrap().extend([Errno::HOSTUNREACH.raw_os_error(); ERRORS]);
+
+    sender.send(&Destination::node("peer", addrs), Bytes::new()).unwrap();
+    sender.close().await;
+
+    let attempts = ERRORS - faults.send.lock().unwrap().len();
+    assert!((3..=5).contains(&attempts), "{attempts} attempts");
+    assert_eq!(sender.stats().dropped_sending, 1);
+}
+
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[tokio::test]
+async fn a_reply_is_sent_even_if_the_host_has_lost_the_address_that_was_asked() {
+    let faults = Arc::new(Faults::default());
+    let opener = FaultySockets(Arc::clone(&faults));
+    let options = OpenOptions::new("c", "n", vec!["0.0.0.0:0".parse().unwrap()]);
+    let (sender, mut inbox) = PlainUdpTransport::new().open_with(opener, &options).unwrap();
+
+    let asked = SocketAddr::from(([127, 0, 0, 1], sender.local_addrs()[0].port()));
+    let client = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    client.send_to(b"request", asked).await.unwrap();
+    let Ok(Some(Inbound::Message(request))) = timeout(GUARD, inbox.recv()).await else {
+        panic!("no request");
+    };
+
+    *faults.lost_source.lock().unwrap() = Some(asked.ip());
+    sender.send(&Destination::reply(request.from), Bytes::from_static(b"reply")).unwrap();
+    timeout(GUARD, client.recv(&mut [0; 8])).await.expect("a reply").unwrap();
+    assert_eq!(sender.stats().failures.get("ENETUNREACH"), Some(&1));
 }
 
 #[tokio::test]

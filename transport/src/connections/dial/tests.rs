@@ -193,6 +193,36 @@ async fn a_full_hub_keeps_every_spoke_beside_failing_dials_and_duplicates() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn busy_connections_are_closed_only_above_twice_the_limit() {
+    let harness = Harness::new();
+    let limit = harness.hub.config.max_connections;
+    let peers: Vec<String> = (0..2 * limit + 10).map(|number| format!("peer-{number}")).collect();
+    for peer in &peers {
+        assert!(harness.hub.admit(established(peer, None), None));
+    }
+
+    for _ in 0..4 {
+        for link in peers.iter().filter_map(|peer| harness.link(peer)) {
+            harness.hub.deliver(&link, Bytes::from_static(b"message"));
+        }
+        sleep(SECOND / 2).await;
+    }
+    assert_eq!(peers.iter().filter_map(|peer| harness.link(peer)).count(), 2 * limit);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_failures_of_an_address_are_forgotten_once_it_is_no_longer_dialled() {
+    let harness = Harness::new();
+    let failures = || harness.hub.connections().backoffs.in_a_row(addr(7));
+    harness.dial([7]).await;
+
+    sleep(SECOND * 60).await;
+    assert_eq!(failures(), 1);
+    sleep(SECOND * 70).await;
+    assert_eq!(failures(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
     let harness = Harness::new();
     let fresh = Destination::addr(addr(7)).with_fresh_dial(true);
