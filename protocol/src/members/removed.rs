@@ -99,3 +99,33 @@ impl RemovedNodes {
         forgotten
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn removed_at(millis: i64) -> Removed {
+        Removed {
+            incarnation: Incarnation::default(),
+            heartbeat: 1,
+            last_heartbeat_at: Timestamp::ZERO,
+            removed_at: Timestamp::from_millis(millis),
+            min_state: MinState::default(),
+        }
+    }
+
+    /// The record at the front keeps `trim` from reaching the outdated entries behind it.
+    #[test]
+    fn a_node_that_is_removed_again_and_again_uses_bounded_memory() {
+        let mut removed = RemovedNodes::default();
+        removed.add("gone".into(), removed_at(0));
+
+        for millis in 1..=1_000 {
+            removed.add("flapping".into(), removed_at(millis));
+            removed.trim(10, Timestamp::MIN);
+        }
+
+        assert_eq!(removed.len(), 2);
+        assert!(removed.order.len() < 100, "{} entries", removed.order.len());
+    }
+}

@@ -209,6 +209,17 @@ fn a_snapshot_that_contradicts_itself_is_not_read() {
 }
 
 #[test]
+fn a_snapshot_with_a_duplicate_key_is_not_read() {
+    let mut json = snapshot();
+    let key_values = &mut json["node_states"][0]["key_values"];
+    key_values["twin"] = key_values["role"].clone();
+    let text = json.to_string().replace("\"twin\"", "\"role\"");
+
+    let error = serde_json::from_str::<ClusterStateSnapshot>(&text).unwrap_err().to_string();
+    assert!(error.contains("occurs twice"), "{error}");
+}
+
+#[test]
 fn an_event_has_its_kind_as_the_name_of_its_only_field() {
     let id = ChitchatId::new("a", 1);
     let event = Event::KeyDeleted { id, key: "role".into() };

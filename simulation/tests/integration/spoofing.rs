@@ -170,6 +170,42 @@ fn a_spoofed_request_does_not_change_the_generation_of_its_recipient() {
     }
 }
 
+#[test]
+fn a_spoofed_heartbeat_does_not_change_the_generation_of_its_recipient() {
+    let mut sim = cluster(LinkLimits::default());
+    let own = sim.host(0).running().incarnation();
+    let mut impostor = impostor_of(&sim, 1);
+    // A node that is told of the largest possible heartbeat continues under a new generation.
+    let push = impostor.push_heartbeats(&[Puppet::claim("node-0", own, 1 << 62, 0)]);
+
+    impostor.say(&mut sim, 0, &push);
+    assert_eq!(sim.host(0).running().incarnation(), own);
+
+    impostor.verified = Some("node-1".into());
+    impostor.say(&mut sim, 0, &push);
+    assert!(sim.host(0).running().incarnation() > own);
+}
+
+/// A node announces its gossip interval in its log once a peer has a shorter one.
+#[test]
+fn a_spoofed_request_does_not_make_its_recipient_write() {
+    let mut sim = cluster(LinkLimits::default());
+    let mut sender = Puppet::new("peer", 1);
+    let version = |sim: &Sim| sim.host(0).state_of("node-0").map(|state| state.max_version());
+
+    // The response to the first request contains the token.
+    for has_token in [false, true] {
+        let before = version(&sim);
+        let gossip = Gossip { wants: 60_000, ..Gossip::default() };
+        let mut request = sender.message(7, sender.token, Content::Gossip(gossip));
+        request.header.gossip_interval = Duration::from_millis(100);
+
+        sender.say(&mut sim, 0, &request.encode());
+        sim.run_rounds(1);
+        assert_eq!(version(&sim) > before, has_token);
+    }
+}
+
 /// The parts of a pushed stream (rule T8) are replies for which there was no request.
 #[test]
 fn an_unsolicited_reply_is_accepted_only_on_the_connection_of_a_member() {

@@ -351,6 +351,8 @@ fn writes_beyond_a_limit_are_rejected_and_change_nothing() {
     let zero = own.delete_after_ttl("a", Duration::ZERO, at(1));
     assert_eq!(zero, Err(WriteError::ZeroTtl));
     assert_eq!(own.delete("\0x", at(1)), Err(WriteError::ReservedKey));
+    let reserved = own.delete_after_ttl("\0x", Duration::from_secs(1), at(1));
+    assert_eq!(reserved, Err(WriteError::ReservedKey));
     own.set("b", "1", None, at(1)).unwrap();
     assert_eq!(own.set("c", "1", None, at(1)), Err(WriteError::TooManyKeys { limit: 3 }));
     // Existing keys can still be written. A deleted one counts until its tombstone is deleted.

@@ -66,3 +66,21 @@ impl Tokens {
 fn epoch(now: Timestamp) -> i64 {
     now.as_micros().div_euclid(EPOCH_MICROS)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn origin(peer: &str, port: u16) -> Origin {
+        Origin { peer: Some(peer.into()), ..Origin::unverified(([192, 0, 2, 1], port).into(), 0) }
+    }
+
+    #[test]
+    fn the_token_of_an_authenticated_peer_is_valid_at_any_address_but_for_no_other_peer() {
+        let tokens = Tokens::new(1, 2);
+        let token = tokens.issue(&origin("a", 1), Timestamp::ZERO);
+
+        assert!(tokens.is_valid(&origin("a", 2), token, Timestamp::ZERO));
+        assert!(!tokens.is_valid(&origin("b", 1), token, Timestamp::ZERO));
+    }
+}

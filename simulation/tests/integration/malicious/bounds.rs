@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use chitchat_protocol::digest::{Digest, Scope};
 use chitchat_protocol::message::{Content, Gossip};
+use chitchat_protocol::wire::Envelope;
 use chitchat_protocol::{DeltaOp, Head, Incarnation, Lease, LogDelta, NodeStatus};
 use chitchat_simulation::{Puppet, text_of};
 
@@ -125,6 +127,55 @@ fn a_value_above_the_readers_limit_is_rejected() {
 }
 
 #[test]
+fn a_key_above_the_readers_limit_is_rejected() {
+    for (len, is_accepted) in [(500, true), (501, false)] {
+        let mut harness = Harness::with_limits(|limits| limits.max_key_len = 500);
+        let key = "k".repeat(len);
+        let delta = Puppet::delta("owner", harness.owner.incarnation, 1, 0, &[(&key, "value")]);
+
+        harness.relay([harness.owner.signed(delta)]);
+        assert_eq!(harness.sim.host(0).get("owner", &key).is_some(), is_accepted);
+    }
+}
+
+/// Rule L8: otherwise, a member could erase the states of the dead by relaying invented nodes.
+#[test]
+fn a_full_node_evicts_a_dead_member_only_for_a_node_that_joins_directly() {
+    let mut harness = Harness::with_limits(|limits| limits.max_nodes = 3);
+    Puppet::member(&mut harness.sim, "dead", &[]);
+    for _ in 0..30 {
+        harness.mallory.beat(&mut harness.sim, 0);
+        harness.sim.run_rounds(1);
+    }
+    assert!(!harness.sim.host(0).lists_live("dead"));
+
+    harness.relay([harness.state(1, "value")]);
+    assert_eq!(harness.value(), None);
+    assert!(harness.sim.host(0).state_of("dead").is_some());
+
+    Puppet::member(&mut harness.sim, "joiner", &[]);
+    assert!(harness.sim.host(0).state_of("dead").is_none());
+}
+
+#[test]
+fn a_reply_whose_digest_covers_other_members_than_the_request_is_rejected() {
+    let Harness { mut sim, mut mallory, .. } = Harness::new();
+    sim.tap = Some(Vec::new());
+    sim.run_rounds(1);
+    let sent = sim.tap.take().expect("a tap");
+    let request = sent.iter().rfind(|message| message.is_request()).expect("a request");
+    let nonce = Envelope::parse(&request.bytes).expect("an envelope").nonce;
+
+    let scope = Scope::AsRequested { count: 1_000, same_set: false };
+    let have = Some(Digest { scope, ..Digest::default() });
+    let gossip = Gossip { is_reply: true, have, ..Gossip::default() };
+    let reply = mallory.message(1, nonce, Content::Gossip(gossip)).encode();
+    mallory.say(&mut sim, 0, &reply);
+
+    assert_eq!(sim.host(0).running().counters().rejected_malformed, 1);
+}
+
+#[test]
 fn a_state_with_a_gap_occupies_at_most_half_of_max_early_bytes() {
     const LIMIT: usize = 1_000_000;
     let mut harness = Harness::with_limits(|limits| limits.max_early_bytes = LIMIT);
@@ -228,4 +279,21 @@ fn a_ttl_is_not_trusted_right_after_a_pause() {
     harness.sim.run_rounds(4);
     harness.relay([state]);
     assert_eq!(harness.value(), Some("value"));
+}
+
+/// The request may have been queued for the whole pause, and its sender may have crashed since.
+#[test]
+fn a_request_that_arrives_right_after_a_pause_does_not_revive_its_sender() {
+    const PAUSE: Duration = Duration::from_secs(30);
+    let Harness { mut sim, mut mallory, .. } = Harness::new();
+    sim.expect_within(20, "it is marked dead", |sim| !sim.host(0).lists_live("mallory"));
+
+    sim.stop_for(0, PAUSE);
+    sim.run_for(PAUSE + Duration::from_millis(1));
+    mallory.beat(&mut sim, 0);
+    assert!(!sim.host(0).lists_live("mallory"));
+
+    sim.run_rounds(10);
+    mallory.beat(&mut sim, 0);
+    assert!(sim.host(0).lists_live("mallory"));
 }
