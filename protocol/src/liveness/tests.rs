@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use super::Reporter::Unproven;
 use super::connectivity::Connectivity;
 use super::lag::Lag;
+use super::refusals::Hint;
 use super::vitals::{Detector, SilenceLevel, Vitals, steady_timeout};
 use super::{Liveness, Reachability};
 use crate::config::Config;
@@ -342,6 +343,57 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
     };
     let count: usize = (0..1_000).map(probes).sum();
     assert!((100..160).contains(&count), "{count}");
+}
+
+const OPEN_NETWORK: Reachability<'static> = Reachability {
+    is_within_reach: &|_| true,
+    is_restricted: false,
+    has_connections: false,
+    round_trip: Duration::from_millis(200),
+    salt: 0,
+};
+
+/// Returns when a silent member that has never sent a direct message is marked dead.
+fn time_until_dead(network: &Reachability<'_>) -> Duration {
+    let mut liveness = Liveness::new(&Config::lan("cluster", "node"), at(0));
+    let mut members = Members::new(MemberHasher::new(1, u64::MAX));
+    members.insert("peer".into(), liveness.new_member(Incarnation::default(), 1, millis(0), at(0)));
+    let mut rng = StdRng::seed_from_u64(0);
+
+    for silence in (0..60_000).step_by(10).map(millis) {
+        liveness.find_suspects(&mut members, at(0) + silence);
+        let verdict = liveness.judge(&members, network, &mut rng, at(0) + silence);
+        if !verdict.dead.is_empty() {
+            return silence;
+        }
+    }
+    panic!("it is never marked dead");
+}
+
+#[test]
+fn a_probe_that_needs_a_handshake_gets_more_time() {
+    let connecting = Reachability { has_connections: true, ..OPEN_NETWORK };
+    assert!(time_until_dead(&connecting) > time_until_dead(&OPEN_NETWORK));
+}
+
+#[test]
+fn a_member_that_may_be_behind_a_nat_gets_more_time_than_its_probe() {
+    let restricted = Reachability { is_restricted: true, ..OPEN_NETWORK };
+    assert!(time_until_dead(&restricted) > time_until_dead(&OPEN_NETWORK));
+}
+
+#[test]
+fn if_many_members_are_unreachable_only_those_that_have_sent_a_message_are_checked() {
+    let mut liveness = Liveness::new(&Config::lan("cluster", "node"), at(0));
+    let mut member = liveness.new_member(Incarnation::default(), 1, millis(0), at(0));
+    let node_id = "peer".into();
+
+    liveness.record_hint(&node_id, &mut member, Hint::Accusation, true, at(0));
+    assert!(member.check.is_none());
+
+    member.contact.reach.record_message(at(0));
+    liveness.record_hint(&node_id, &mut member, Hint::Accusation, true, at(0));
+    assert!(member.check.is_some());
 }
 
 #[test]

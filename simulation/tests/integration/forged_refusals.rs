@@ -91,3 +91,57 @@ fn an_inconclusive_check_ends_after_three_requests() {
 
     assert_eq!(messages_sent(true) - messages_sent(false), 3);
 }
+
+#[test]
+fn a_refusal_from_an_address_that_is_not_the_members_starts_no_check() {
+    let mut sim = cluster(3);
+    sim.tap = Some(Vec::new());
+
+    sim.with(0, |node, now| node.handle_refusal("node-1", Sim::addr_of(2), now));
+    sim.run_for(Duration::from_micros(1));
+
+    assert_eq!(sim.tap.iter().flatten().count(), 0);
+}
+
+#[test]
+fn a_refused_member_is_not_marked_dead_while_its_own_requests_arrive() {
+    let mut sim = cluster(2);
+    sim.checker = None;
+    sim.links.cut(1, 0);
+    let mut member = Puppet::new("node-1", 1);
+    member.addr = Sim::addr_of(1);
+    member.incarnation = sim.host(1).running().incarnation();
+    member.beat(&mut sim, 0);
+
+    // This takes less than the timeout, because the requests have no new heartbeat.
+    for step in 0..160 {
+        forge_refusal(&mut sim, 1);
+        if step % 40 == 0 {
+            member.beat(&mut sim, 0);
+        }
+        sim.run_for(Duration::from_millis(10));
+        assert!(sim.host(0).lists_live("node-1"), "step {step}");
+    }
+}
+
+/// Rule D7: the refusals are not confirmed, and explain only the silence since they began.
+#[test]
+fn a_member_that_is_refused_during_a_partition_keeps_part_of_its_extra_time() {
+    let rounds_until_dead = |first_refused_round| {
+        let mut sim = cluster(4);
+        sim.links.partition(&[0], &[1, 2, 3]);
+
+        let mut steps = 0;
+        while sim.host(0).lists_live("node-1") {
+            if steps / 10 >= first_refused_round {
+                forge_refusal(&mut sim, 1);
+            }
+            sim.run_for(sim.host(0).interval() / 10);
+            steps += 1;
+            assert!(steps < 1_000, "it is never marked dead");
+        }
+        steps / 10
+    };
+
+    assert!(rounds_until_dead(3) >= rounds_until_dead(0) + 2);
+}

@@ -242,3 +242,19 @@ fn nobody_can_renew_the_lease_of_a_node_that_was_forgotten() {
     assert!(sim.host(1).state_of("node-0").is_some(), "heartbeats are hearsay");
     assert!(!has(&sim, 1), "the lease is back");
 }
+
+#[test]
+fn the_deletion_of_an_expired_key_is_pushed_like_any_write() {
+    let mut sim = Sim::cluster(0, 2);
+    sim.run_rounds(20);
+    let version = |sim: &Sim, host| sim.host(host).state_of("node-0").map(|own| own.max_version());
+
+    // The deadlines fall on different phases of the rounds, which would also spread the deletion.
+    for _ in 0..5 {
+        sim.with(0, |node, now| node.set_with_ttl("key", "value", LEASE, now)).unwrap();
+        sim.run_for(LEASE + sim.host(0).interval() / 5);
+
+        assert_eq!(sim.host(0).get("node-0", "key"), None);
+        assert_eq!(version(&sim, 1), version(&sim, 0));
+    }
+}
