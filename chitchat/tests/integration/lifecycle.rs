@@ -1,25 +1,31 @@
 //! How nodes stop, and which errors they survive.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chitchat::transport::memory::{MemoryNetwork, MemoryReceiver, MemorySender, MemoryTransport};
 use chitchat::transport::{
-    Destination, Inbound, OpenError, OpenOptions, SendError, Transport, TransportReceiver,
-    TransportSender, TransportStats,
+    Destination, Inbound, InboundMessage, OpenError, OpenOptions, ReplyPath, SendError, Transport,
+    TransportReceiver, TransportSender, TransportStats,
 };
-use chitchat::{CloseReason, Error, KeyEvent};
+use chitchat::{ChitchatHandle, CloseReason, Error, KeyEvent};
 use tokio::sync::Notify;
 
 use crate::common::{live, soon, spawn_at, until, virtual_node};
+
+const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9)), 7_280);
 
 /// The fault of the transport.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
     Panic,
     End,
+    /// Closing never completes.
+    HangingClose,
+    /// A message is always ready, and takes longer to handle than the driver works at a stretch.
+    Flood,
 }
 
 /// A memory transport that fails on purpose.
@@ -33,6 +39,7 @@ struct Faulty {
 
 struct FaultySender {
     inner: MemorySender,
+    fault: Fault,
     rejected: AtomicUsize,
     reject: usize,
 }
@@ -50,7 +57,8 @@ impl Transport for Faulty {
     async fn open(self, options: OpenOptions) -> Result<(FaultySender, FaultyReceiver), OpenError> {
         let (sender, receiver) = self.inner.open(options).await?;
         let rejected = AtomicUsize::new(0);
-        let sender = FaultySender { inner: sender, rejected, reject: self.reject };
+        let sender =
+            FaultySender { inner: sender, fault: self.fault, rejected, reject: self.reject };
         let receiver = FaultyReceiver { inner: receiver, fault: self.fault, trigger: self.trigger };
         Ok((sender, receiver))
     }
@@ -87,6 +95,9 @@ impl TransportSender for FaultySender {
 
     async fn close(&self) {
         self.inner.close().await;
+        if self.fault == Fault::HangingClose {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
@@ -95,13 +106,21 @@ impl TransportReceiver for FaultyReceiver {
         tokio::select! {
             () = self.trigger.notified() => match self.fault {
                 Fault::Panic => panic!("the test wants it"),
-                Fault::End => None,
+                Fault::End | Fault::HangingClose => None,
+                Fault::Flood => {
+                    self.trigger.notify_one();
+                    let message = InboundMessage::new("noise".into(), ReplyPath::new(NOWHERE, 0));
+                    Some(Inbound::Message(message))
+                }
             },
             inbound = self.inner.recv() => inbound,
         }
     }
 
     fn try_recv(&mut self) -> Option<Inbound> {
+        if self.fault == Fault::Flood {
+            std::thread::sleep(Duration::from_millis(3));
+        }
         self.inner.try_recv()
     }
 }
@@ -158,6 +177,31 @@ async fn every_method_of_the_handle_reports_a_panic_of_the_driver() {
 #[tokio::test(start_paused = true)]
 async fn every_method_of_the_handle_reports_the_end_of_the_transport() {
     assert_eq!(death_by(Fault::End).await, CloseReason::TransportClosed);
+}
+
+async fn spawn_with(fault: Fault, trigger: Arc<Notify>) -> ChitchatHandle {
+    let transport = Faulty { inner: MemoryNetwork::new(1).transport(), fault, trigger, reject: 0 };
+    chitchat::spawn(virtual_node("n").build().unwrap(), transport).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transport_that_never_closes_does_not_prevent_a_shutdown() {
+    let node = spawn_with(Fault::HangingClose, Arc::default()).await;
+    soon("the node stops", node.shutdown()).await.unwrap();
+}
+
+/// This runs in real time, because the driver measures how long it has worked.
+#[tokio::test]
+async fn other_tasks_of_the_thread_run_during_a_flood() {
+    let trigger = Arc::new(Notify::new());
+    let node = spawn_with(Fault::Flood, Arc::clone(&trigger)).await;
+    let handled = || node.stats().protocol.rejected_malformed;
+
+    trigger.notify_one();
+    while handled() == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert!(handled() < 10, "{} messages without a yield", handled());
 }
 
 #[test]
