@@ -112,3 +112,22 @@ impl StreamLimit {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::http::header::CONTENT_TYPE;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_is_reused_after_a_stream_gives_up_its_place() {
+        let streams = Connections::new().streams;
+        let slot = Slot { streams: Arc::clone(&streams), permit: Mutex::default() };
+
+        slot.admit(([(CONTENT_TYPE, "text/event-stream")], "").into_response());
+        assert_eq!(streams.permits.available_permits(), MAX_STREAMS - 1);
+
+        slot.admit("ordinary".into_response());
+        assert_eq!(streams.permits.available_permits(), MAX_STREAMS);
+    }
+}
