@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use args::{Args, KEY_LEN, USAGE};
 
+/// How long the cluster is idle before the first write, as in `churn`.
+const REST: Duration = Duration::from_secs(6);
 /// Writes before the measurement let the tree of the topic settle.
 const WARM_UP: Duration = Duration::from_secs(5);
 /// Time for the last writes to spread, as in `churn` with an interval of 500 ms.
@@ -74,7 +76,7 @@ async fn main() -> anyhow::Result<()> {
         nodes.push(start(&args, seed, &addresses, &book).await?);
         sleep(Duration::from_millis(50)).await;
     }
-    sleep(Duration::from_secs(3)).await;
+    sleep(REST).await;
 
     if args.warms_up {
         // As in `churn`, each node has written before, which opens its congestion windows.

@@ -19,6 +19,10 @@ use crate::world::{PREFIX, World};
 /// Each value starts with a label of this length: `w`, and the number of its write.
 const LABEL_LEN: usize = 20;
 
+/// How long the cluster is idle before the first write, so that this write does not measure the
+/// start. The benchmark of iroh-gossip uses the same time.
+const REST: Duration = Duration::from_secs(6);
+
 /// Tracks how writes spread. The number of a write is its index.
 #[derive(Default)]
 struct Book(Mutex<Vec<Write>>);
@@ -94,6 +98,7 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     let world = world;
     let length = world.interval * args.rounds;
 
+    world.pass(REST);
     if !args.no_warm_up {
         world.run(write(&world, &book, args, period, &phases, world.interval * 5));
     }
