@@ -63,7 +63,7 @@ impl Fixture {
         self.reader.begin(&mut self.members, OWNER, self.now);
         for holder in holders {
             let peer = self.peer(holder);
-            self.reader.add_source(&mut self.members, OWNER, 1, &peer, self.now);
+            self.reader.add_provider(&mut self.members, OWNER, 1, &peer, self.now);
         }
         self.source_after(Duration::ZERO)
     }
