@@ -9,9 +9,10 @@ use crate::transfers::PeerView;
 use crate::tuning::MAX_REFERRAL_TIME;
 use crate::wire::{DecodeLimits, Held, Packet, Version, VersionRange};
 
-const INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const LINK: LinkLimits = LinkLimits::new(64 << 10, 1_100_000).with_max_peers(Some(12));
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 const INCARNATION: Incarnation = Incarnation { generation_id: 1, boot: 1 };
-const PULL: PullStep = PullStep::Open { offers_credit: true, asks_to_fetch: false };
+pub(super) const PULL: PullStep = PullStep::Open { offers_credit: true, asks_to_fetch: false };
 
 /// The only log that the source has.
 struct Log {
@@ -75,8 +76,7 @@ impl Fixture {
         entries.set("old", "", None, now).unwrap();
         entries.set("new", &"x".repeat(len), None, now).unwrap();
         entries.seal(|_| None);
-        let link = LinkLimits::new(64 << 10, 1_100_000).with_max_peers(Some(12));
-        let settings = Settings::new(&Limits::default(), link, INTERVAL);
+        let settings = Settings::new(&Limits::default(), LINK, INTERVAL);
         Fixture {
             source: Source::new(settings, "source".into()),
             log: Log { owner: owner.into(), entries },
@@ -92,19 +92,8 @@ impl Fixture {
 
     fn request(&self, reader: &str, step: PullStep) -> Request {
         let is_receipt = matches!(step, PullStep::Receipt { .. });
-        Request {
-            reader: reader.into(),
-            target: Target::addr(([192, 0, 2, 1], 7_280).into()),
-            token: 1,
-            nonce: 1,
-            step,
-            window: Window::new(MIN_CREDIT),
-            logs: if is_receipt { Vec::new() } else { self.cursor_at(1) },
-            wants_more: false,
-            is_validated: true,
-            is_multiplexed: true,
-            round_trip: Duration::from_millis(1),
-        }
+        let logs = if is_receipt { Vec::new() } else { self.cursor_at(1) };
+        Request { logs, ..request(reader, step) }
     }
 
     fn send(&mut self, reader: &str, step: PullStep) -> Vec<String> {
@@ -122,6 +111,23 @@ impl Fixture {
         let sent = sent.flat_map(describe).collect();
         assert_eq!(self.source.unsent(), 0);
         sent
+    }
+}
+
+/// A request of a nearby reader, without any logs.
+pub(super) fn request(reader: &str, step: PullStep) -> Request {
+    Request {
+        reader: reader.into(),
+        target: Target::addr(([192, 0, 2, 1], 7_280).into()),
+        token: 1,
+        nonce: 1,
+        step,
+        window: Window::new(MIN_CREDIT),
+        logs: Vec::new(),
+        wants_more: false,
+        is_validated: true,
+        is_multiplexed: true,
+        round_trip: Duration::from_millis(1),
     }
 }
 
