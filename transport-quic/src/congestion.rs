@@ -1,4 +1,11 @@
-//! Cubic congestion control, with two adjustments for short transfers.
+//! Cubic congestion control, with three adjustments for short transfers.
+//!
+//! # A larger initial window
+//!
+//! RFC 9002, section 7.2, recommends an initial window of 10 packets. Gossip alone never grows it,
+//! so a rare write of 30 KB would need a second round trip on each hop. We use 32 packets. The node
+//! limits the first flights of all its streams together (rule T9), so this does not multiply the
+//! burst by the number of connections.
 //!
 //! # Losses in the first window
 //!
@@ -8,7 +15,7 @@
 //!
 //! This departs from RFC 9002, section 7.4, once per connection. That section lets a sender ignore
 //! the loss of packets for which the peer may have had no keys yet, but not of packets sent after
-//! the earliest acknowledged one. We ignore any loss in the first window, except persistent
+//! the earliest acknowledged one. We ignore any loss in the first 10 packets, except persistent
 //! congestion.
 //!
 //! # Growth after the last flight
@@ -25,15 +32,24 @@ use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 use quinn_proto::RttEstimator;
 
+/// The initial congestion window, in packets.
+const INITIAL_PACKETS: u64 = 32;
+
+/// The size of the first window, whose losses are ignored, in packets.
+const LENIENT_PACKETS: u64 = 10;
+
 /// Creates the controller of each connection.
 #[derive(Debug, Default)]
-pub(crate) struct Congestion(Arc<CubicConfig>);
+pub(crate) struct Congestion(CubicConfig);
 
 impl ControllerFactory for Congestion {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let cubic = Arc::clone(&self.0).build(now, mtu);
+        let mut config = self.0.clone();
+        config.initial_window(INITIAL_PACKETS * u64::from(mtu));
+        let cubic = Arc::new(config).build(now, mtu);
+
         Box::new(LenientCubic {
-            first_window_left: cubic.initial_window(),
+            first_window_left: LENIENT_PACKETS * u64::from(mtu),
             first_window_until: now,
             acknowledgements: 0,
             in_flight: 0,
@@ -43,13 +59,13 @@ impl ControllerFactory for Congestion {
     }
 }
 
-/// Wraps Cubic. It can ignore losses in the initial window, because every connection may send that
+/// Wraps Cubic. It can ignore losses in the first window, because every connection may send that
 /// window regardless of congestion.
 struct LenientCubic {
     cubic: Box<dyn Controller>,
-    /// Bytes of the initial window that are not sent yet.
+    /// Bytes of the first window that are not sent yet.
     first_window_left: u64,
-    /// When the latest packet of the initial window was sent.
+    /// When the latest packet of the first window was sent.
     first_window_until: Instant,
     /// The counter behind [`acknowledgements`].
     acknowledgements: u64,
@@ -138,11 +154,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_write_of_32_kib_fits_in_the_initial_window() {
+        let controller = Arc::new(Congestion::default()).build(Instant::now(), 1_200);
+        assert!(controller.window() > 34 << 10);
+    }
+
+    #[test]
     fn only_a_loss_after_the_first_window_reduces_it() {
         let (first, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
         let mut controller = Arc::new(Congestion::default()).build(first, 1_200);
         let window = controller.window();
-        controller.on_sent(first, window, 9);
+        controller.on_sent(first, 10 * 1_200, 9);
         controller.on_sent(later, 1_200, 10);
         controller.on_congestion_event(later, first, false, 1_200);
         assert_eq!(controller.window(), window);
