@@ -1,4 +1,4 @@
-//! Moves large amounts of a log from a peer that has them to one that does not (rules T1 to T8).
+//! Moves large amounts of a log from a peer that has them to one that does not (rules T1 to T9).
 //!
 //! A *log* is one node's key-value pairs in the order of its writes, and a *head* is the signed
 //! summary of a log at one version. Gossip carries small changes directly. For a large change, it
@@ -28,6 +28,22 @@
 //!   │◄──────────────────────── part 1: a piece of 48┤
 //!   │◄──────────────────────── part 2 …             ┤
 //! ```
+//!
+//! # Controllers
+//!
+//! The reader chooses a source and sets an upper limit, and the source decides how much of it to
+//! use. Each controller logs its decisions under `chitchat_protocol::transfers`, at the `debug` or
+//! `trace` level.
+//!
+//! | controller | end | input | output | a test that fails without it |
+//! | --- | --- | --- | --- | --- |
+//! | turns and trials (T3) | reader | the rates of the source and of one fallback | the source | `another_source_continues_where_one_trickles` |
+//! | `Pace` (P4) | reader | the duration and losses of the last train | the window of the next train | `the_window_is_what_the_link_carries_in_the_time_of_a_train` |
+//! | `Credit` (T7) | reader | the bytes received in the last round trip | the credit of a stream | `the_credit_follows_the_rate_and_halves_after_a_loss` |
+//! | `Uplink` (T5, T9) | source | how late all readers confirm | which replies need a slot; the budget for first windows | `two_overdue_readers_show_a_slow_uplink_unless_another_was_prompt` |
+//! | `Slots` (T5) | source | the rate of the first reader with a slot | how many such readers get all of their credit | `a_slow_uplink_mostly_serves_one_reader` |
+//! | `EarnedWindow` (T9) | source | the budget, the credit, and one stream's rate | the window of a stream without a slot | `a_window_follows_the_measured_rate` |
+//! | `LastDelivery` (T8) | source | one reader's last receipt | what replaces the first credit of a pushed stream | `a_first_window_follows_the_link_of_its_reader` |
 
 mod arrivals;
 mod pace;
@@ -45,8 +61,12 @@ pub(crate) use arrivals::Arrivals;
 pub(crate) use pace::Pace;
 pub(crate) use plan::{LogToSend, PeerView, PendingLog, Planned};
 pub use reader::TransferStatus;
-pub(crate) use reader::{Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer};
-pub(crate) use source::{Cursor, Logs, Outgoing, PushedStream, Request, Source};
+pub(crate) use reader::{
+    Arrival, Collected, Incoming, Pull, PulledPart, Reader, Transfer, is_in_other_site,
+};
+pub(crate) use source::{
+    Cursor, Handled, LastDelivery, Logs, Outgoing, PushedStream, Request, Source,
+};
 pub(crate) use train::{OversizedEntry, Train, TrainBudget};
 
 /// The configuration that determines the size and timing of replies.

@@ -28,6 +28,7 @@ mod network;
 mod outages;
 mod overload;
 mod packets;
+mod pushed_streams;
 mod pushes;
 mod refusals;
 mod routers;

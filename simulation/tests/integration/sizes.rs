@@ -30,13 +30,19 @@ fn expect_write_within(sim: &mut Sim, writer: HostId, len: usize, time: Duration
 
 #[test]
 fn a_connection_pushes_what_a_datagram_has_to_offer() {
-    for (has_connections, len, is_pulled) in
-        [(true, 8_000, false), (true, 16_500, true), (false, 1_000, false), (false, 8_000, true)]
-    {
+    for (has_connections, len, is_offered, is_pulled) in [
+        (true, 8_000, false, false),
+        (true, 16_500, true, false),
+        (false, 1_000, false, false),
+        (false, 8_000, true, true),
+    ] {
         let mut sim = settled(network(1, has_connections), 25);
-        let before = total(&sim, |counters| counters.pulls);
+        let offers = total(&sim, |counters| counters.pushes_offered);
+        let pulls = total(&sim, |counters| counters.pulls);
+
         expect_write_within(&mut sim, 3, len, 40 * MS);
-        assert_eq!(total(&sim, |counters| counters.pulls) > before, is_pulled, "{len} bytes");
+        assert_eq!(total(&sim, |counters| counters.pushes_offered) > offers, is_offered, "{len}");
+        assert_eq!(total(&sim, |counters| counters.pulls) > pulls, is_pulled, "{len} bytes");
     }
 }
 

@@ -28,7 +28,7 @@ fn write_during_outage(len: usize, ttl: Duration) -> Sim {
         sim.start(host);
     }
 
-    // Prompt receipts for these writes permit the owner to push the next one.
+    // Prompt receipts for these writes let the owner push all of the next one.
     for seed in 1..=4 {
         sim.set(OWNER, "warm-up", &text_of(len, seed));
         sim.run_rounds(6);

@@ -46,13 +46,16 @@ const WORDS: &[(&str, f64)] = &[
     ("restart", 0.0),     // the time between two restarts
 ];
 
+/// What the word `first` stands for: a single write, before which the cluster has only gossiped.
+const FIRST: &str = "writers=1 rate=0.01 warm=0";
+
 pub(crate) struct Case(BTreeMap<&'static str, f64>);
 
 impl Case {
     /// If a word is repeated, the last one counts.
     pub(crate) fn parse(line: &str) -> Case {
         let mut words: BTreeMap<_, _> = WORDS.iter().copied().collect();
-        for word in line.split_whitespace() {
+        for word in line.replace("first", FIRST).split_whitespace() {
             let (name, value) = word.split_once('=').unwrap_or((word, "1"));
             *words.get_mut(name).expect(word) = value.parse().expect(word);
         }

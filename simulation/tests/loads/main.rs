@@ -19,12 +19,15 @@ const WRITE: &str = "CHITCHAT_WRITE_LOADS";
 const FILTER: &str = "CHITCHAT_LOADS";
 
 /// The cases of the quick run: a cheap one for each kind of transport and network.
-const QUICK_CASES: [&str; 6] = [
+const QUICK_CASES: [&str; 9] = [
     "conn nodes=5 rate=25 size=3000",
     "conn nodes=12 rate=2 hubs=1",
     "conn quic nodes=12 rate=2 rtt=50 size=30000 warm=12",
     "conn nodes=18 rate=2 regions=3 size=8000",
     "nodes=8 writers=1 rate=1 writer_kbit=256 size=6000 secs=10",
+    "conn quic first nodes=8 rtt=50 size=100000",
+    "conn quic first nodes=8 rtt=50 writer_kbit=256 queue=12000 size=30000",
+    "conn first nodes=8 rtt=50 writer_kbit=256 queue=12000 size=30000",
     "conn rate=2 share=100",
 ];
 

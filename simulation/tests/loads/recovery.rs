@@ -134,3 +134,13 @@ fn pushes_into_a_deep_queue_cause_no_false_positive() {
         assert_eq!(slow_down("conn quic rtt=50 queue=12000", size, 1_000, 10), 0.0, "{size}");
     }
 }
+
+/// A writer's first windows are large while it writes often, and small again after a quiet minute.
+#[test]
+fn the_first_windows_fit_a_deep_queue_that_has_slowed_down() {
+    let fast = "conn quic nodes=8 rtt=50 queue=12000 writers=1 rate=1 size=100000 warm=0 secs=3";
+    for change in ["> writer_kbit=600", "> first secs=65 > writer_kbit=256"] {
+        let row = measure(&format!("{fast} {change} first secs=12"), &SEEDS);
+        assert_eq!(row.figure("false deaths"), 0.0, "{row}");
+    }
+}

@@ -33,6 +33,11 @@ impl Tokens {
         self.of_epoch(origin, epoch(now))
     }
 
+    /// Returns the current token for an authenticated peer.
+    pub(in crate::node) fn issue_to_node(&self, peer: &str, now: Timestamp) -> u64 {
+        self.of_node(peer, epoch(now))
+    }
+
     /// Returns whether this is a token for the peer's address, from this epoch or the one before.
     pub(in crate::node) fn is_valid(&self, origin: &Origin, token: u64, now: Timestamp) -> bool {
         let epoch = epoch(now);
@@ -44,18 +49,30 @@ impl Tokens {
     /// For an authenticated peer it depends on the node id instead of the address, because the next
     /// message may come over another connection.
     fn of_epoch(&self, origin: &Origin, epoch: i64) -> u64 {
-        let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
         if let Some(peer) = &origin.peer {
-            hasher.write_u8(b'i');
-            hasher.write(peer.as_bytes());
-        } else {
-            let remote = origin.path.remote;
+            return self.of_node(peer, epoch);
+        }
+
+        let remote = origin.path.remote;
+        self.hash(epoch, |hasher| {
             match remote.ip().to_canonical() {
                 IpAddr::V4(ip) => hasher.write(&ip.octets()),
                 IpAddr::V6(ip) => hasher.write(&ip.octets()),
             }
             hasher.write_u16(remote.port());
-        }
+        })
+    }
+
+    fn of_node(&self, peer: &str, epoch: i64) -> u64 {
+        self.hash(epoch, |hasher| {
+            hasher.write_u8(b'i');
+            hasher.write(peer.as_bytes());
+        })
+    }
+
+    fn hash(&self, epoch: i64, write_peer: impl FnOnce(&mut SipHasher13)) -> u64 {
+        let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
+        write_peer(&mut hasher);
         hasher.write_i64(epoch);
 
         // Never 0, which stands for "no token".

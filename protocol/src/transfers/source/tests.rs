@@ -84,6 +84,19 @@ impl Fixture {
         }
     }
 
+    /// Like [`Fixture::new`], after the uplink has proved so slow that every reply needs a slot.
+    fn slow(owner: &str, len: usize) -> Fixture {
+        let mut fixture = Fixture::new(owner, len);
+        let uplink = &mut fixture.source.uplink;
+        for reader in ["silent", "also silent"] {
+            uplink.admit(&request(reader, PULL), len, fixture.now - stream_lifetime());
+        }
+        uplink.expire(fixture.now);
+
+        assert_eq!(uplink.light_len(), MAX_GOSSIPED_LEN);
+        fixture
+    }
+
     fn cursor_at(&self, version: u64) -> Vec<Cursor> {
         let node_id = self.log.owner.clone();
         let log = PendingLog { node_id, incarnation: INCARNATION, peer: PeerView::at(version) };
@@ -102,7 +115,7 @@ impl Fixture {
 
     /// Describes all messages that follow from a request.
     fn handle(&mut self, request: Request) -> Vec<String> {
-        let end = self.source.handle(&self.log, request, self.now);
+        let end = self.source.handle(&self.log, request, self.now).end;
         end.into_iter().flat_map(describe).chain(self.drain()).collect()
     }
 
@@ -127,6 +140,8 @@ pub(super) fn request(reader: &str, step: PullStep) -> Request {
         wants_more: false,
         is_validated: true,
         is_multiplexed: true,
+        is_pushed: false,
+        handshake: Duration::ZERO,
         round_trip: Duration::from_millis(1),
     }
 }
@@ -191,7 +206,7 @@ fn an_unproved_address_gets_no_entries_and_disturbs_no_stream() {
 
 #[test]
 fn a_complete_reply_invites_the_reader_that_has_waited_longest() {
-    let mut fixture = Fixture::new("owner", 17_000);
+    let mut fixture = Fixture::slow("owner", 17_000);
     fixture.send("a", PULL);
     fixture.send("b", PULL);
     assert_eq!(fixture.send("c", PULL), ["c busy"]);
@@ -203,7 +218,7 @@ fn a_complete_reply_invites_the_reader_that_has_waited_longest() {
 #[test]
 fn a_reader_that_closes_its_stream_frees_its_slot() {
     for step in [PullStep::Credit { parts: 1, closes: true }, receipt(1)] {
-        let mut fixture = Fixture::new("owner", 100_000);
+        let mut fixture = Fixture::slow("owner", 100_000);
         fixture.send("a", PULL);
         fixture.send("b", PULL);
         assert_eq!(fixture.send("a", step).len(), 1);
@@ -214,7 +229,7 @@ fn a_reader_that_closes_its_stream_frees_its_slot() {
 
 #[test]
 fn silent_readers_lose_their_slots_and_waiting_ones_are_bounded() {
-    let mut fixture = Fixture::new("owner", 100_000);
+    let mut fixture = Fixture::slow("owner", 100_000);
     for reader in 0..2 * MAX_SLOTS {
         fixture.send(&reader.to_string(), PULL);
     }
@@ -245,7 +260,7 @@ fn a_fetcher_invites_its_reader_once_when_the_log_arrives() {
 
 #[test]
 fn an_owner_serves_all_readers_after_a_prompt_receipt() {
-    let mut fixture = Fixture::new("source", 6_000);
+    let mut fixture = Fixture::slow("source", 6_000);
     assert_eq!(fixture.send("a", PULL), ["a part", "a last"]);
     assert_eq!(fixture.send("b", PULL), ["b busy"]);
     assert_eq!(fixture.send("a", receipt(2)), ["b ready"]);
@@ -255,7 +270,7 @@ fn an_owner_serves_all_readers_after_a_prompt_receipt() {
 
 #[test]
 fn an_owner_leaves_its_write_to_the_first_reader_after_a_late_receipt() {
-    let mut fixture = Fixture::new("source", 6_000);
+    let mut fixture = Fixture::slow("source", 6_000);
     fixture.send("a", PULL);
     fixture.now = fixture.now + INTERVAL;
     fixture.send("a", receipt(2));

@@ -7,6 +7,7 @@ use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
+use crate::members::Contact;
 use crate::message::Part;
 use crate::path::Path;
 use crate::pushes::Coordinate;
@@ -176,12 +177,12 @@ fn a_slow_fetcher_is_kept_if_the_distant_source_is_slow_too() {
 fn only_a_node_that_is_alone_in_its_site_allows_pushes_from_another() {
     let [reader, neighbours @ ..] = site();
     let mut fixture = Fixture::new(reader, FAR);
-    assert!(pulls_directly(&fixture.members, neighbours[0]));
-    assert!(!pulls_directly(&fixture.members, OWNER));
+    assert!(!is_in_other_site(&fixture.members, neighbours[0]));
+    assert!(is_in_other_site(&fixture.members, OWNER));
     for neighbour in neighbours {
         fixture.members.set_status(neighbour, crate::NodeStatus::Dead);
     }
-    assert!(pulls_directly(&fixture.members, OWNER));
+    assert!(!is_in_other_site(&fixture.members, OWNER));
 }
 
 #[test]
@@ -193,7 +194,48 @@ fn a_pushed_stream_replaces_only_a_source_that_has_just_begun() {
         let peer = fixture.peer(pusher);
         let Fixture { reader, members, now } = &mut fixture;
         members.transfer_mut(OWNER).unwrap().record_part(OWNER, true, delivered, *now);
-        reader.expect_stream(members, OWNER, peer, 1, *now);
+        reader.expect_stream(members, OWNER, peer, 1, MS, *now);
         assert_eq!(fixture.source_after(Duration::ZERO), expected);
+    }
+}
+
+#[test]
+fn an_unmeasured_peer_counts_as_the_farthest_and_is_measured_when_it_pushes() {
+    let [reader, pusher, ..] = site();
+    for (to_owner, is_distant) in [(FAR, true), (MS, false)] {
+        let mut fixture = Fixture::new(reader, to_owner);
+        fixture.member(pusher).contact.round_trip = Contact::default().round_trip;
+        assert_eq!(is_in_other_site(&fixture.members, pusher), is_distant);
+
+        let peer = fixture.peer(pusher);
+        fixture.reader.expect_stream(&mut fixture.members, OWNER, peer, 1, MS, fixture.now);
+        assert!(fixture.reader.take_to_measure().contains(pusher));
+    }
+}
+
+#[test]
+fn a_reader_whose_stream_ends_with_busy_pulls_from_the_next_provider() {
+    let [reader, fallback, ..] = site();
+    for (is_busy, expected) in [(true, fallback), (false, OWNER)] {
+        let mut fixture = Fixture::new(reader, MS);
+        fixture.reader.settings.link = LinkLimits::default().with_max_peers(Some(12));
+        fixture.write(&[OWNER, fallback]);
+
+        let Fixture { reader, members, now } = &mut fixture;
+        let rng = &mut StdRng::seed_from_u64(1);
+        let pull = reader.poll(members, |_, _| Timestamp::MIN, MS, rng, *now).remove(0);
+        let last = PulledPart {
+            nonce: pull.nonce,
+            part: Part { index: 0, last: true, more: true },
+            bytes: 3_000,
+            max_credit: Some(3_000),
+            progressed: true,
+            is_busy,
+            is_ready: false,
+        };
+        reader.record_part(members, &pull.peer, &last, *now);
+
+        let next = reader.poll(members, |_, _| Timestamp::MIN, MS, rng, *now).remove(0);
+        assert_eq!(&*next.peer.node_id, expected);
     }
 }

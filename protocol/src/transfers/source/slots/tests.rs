@@ -54,6 +54,13 @@ fn slots_follow_an_uplink_that_slows_down_and_recovers() {
 }
 
 #[test]
+fn a_reader_with_a_reserved_slot_is_measured_alone_several_times() {
+    let mut fixture = Fixture::new();
+    fixture.slots.reserve(&request("0", PULL), LINK, fixture.now);
+    assert_eq!(fixture.serve(1_000, 6), [1, 1, 1, 1, 2, 4]);
+}
+
+#[test]
 fn silent_readers_lose_their_slots_and_an_idle_source_starts_over() {
     let mut fixture = Fixture::new();
     fixture.serve(1_000, 10);

@@ -1,31 +1,36 @@
-//! What receipts, and their absence, allow a source to send (rules T5 and T8).
+//! What credits and receipts, and their absence, allow a source to send (rules T5, T8 and T9).
 
 use super::*;
-use crate::tuning::{INITIAL_WINDOW, MAX_PUSHED, PERMIT_LIFETIME};
+use crate::tuning::{COLD_BUDGET, MAX_LIGHT_LEN, MIN_FIRST_WINDOW, WARM_BUDGET, WARM_PERIOD};
 
 const LEN: usize = 100_000;
 const FAR: Duration = Duration::from_millis(50);
 
 impl Fixture {
-    /// A distant reader pulls the whole value, and confirms it after this `delay`.
-    fn deliver(&mut self, reader: &str, delay: Duration, change: impl Fn(&mut Request)) {
-        self.handle(Request { window: Window::new(2 * LEN), ..self.request(reader, PULL) });
-        self.now = self.now + delay;
-        let mut receipt = Request { round_trip: FAR, ..self.request(reader, receipt(3)) };
-        change(&mut receipt);
-        self.handle(receipt);
+    fn distant(&self, reader: &str, step: PullStep) -> Request {
+        Request { round_trip: FAR, ..self.request(reader, step) }
     }
 
-    /// The bytes that a reader is sent without a pull.
-    fn push(&mut self, reader: &str) -> usize {
-        if !self.source.may_push(reader, None, LEN) {
-            return 0;
+    /// A distant reader gets the whole value, and confirms it after this `delay`.
+    fn deliver(&mut self, reader: &str, delay: Duration) -> Option<LastDelivery> {
+        for step in [PULL, credit(1)] {
+            self.handle(Request { window: Window::new(8 * LEN), ..self.distant(reader, step) });
         }
-        let log = self.cursor_at(1).remove(0).log;
-        let stream = PushedStream { reader: reader.into(), nonce: 2, log };
-        assert!(self.source.push(&self.log, stream, self.now).is_none());
-        let sent = std::iter::from_fn(|| self.source.poll(&self.log, self.now));
-        sent.flat_map(|outgoing| outgoing.messages).map(|bytes| value_len(&bytes)).sum()
+        self.now = self.now + delay;
+
+        let receipt = self.distant(reader, receipt(3));
+        self.source.handle(&self.log, receipt, self.now).last_delivery
+    }
+
+    /// Pushes a stream to a distant reader, and returns its first window.
+    fn push(&mut self, reader: &str) -> usize {
+        let window = Window::new(WARM_BUDGET);
+        let push = Request { is_pushed: true, window, ..self.distant(reader, PULL) };
+        self.source.handle(&self.log, push, self.now);
+
+        let window = self.source.replies.back().unwrap().window;
+        self.drain();
+        window
     }
 
     fn wait(&mut self, time: Duration) {
@@ -34,70 +39,164 @@ impl Fixture {
     }
 }
 
-fn value_len(bytes: &[u8]) -> usize {
-    let packet = Packet::decode(bytes, &DecodeLimits::default()).unwrap();
-    let Content::Gossip(gossip) = &packet.message().unwrap().content else { panic!("no gossip") };
-    gossip.give.iter().flat_map(|delta| &delta.entries).map(|entry| entry.op.payload_len()).sum()
+#[test]
+fn all_readers_start_immediately_on_a_shared_budget() {
+    let mut cold = Fixture::new("source", 20_000);
+    let windows = ["a", "b", "c"].map(|reader| cold.push(reader));
+    assert_eq!(windows, [COLD_BUDGET, MIN_FIRST_WINDOW, MIN_FIRST_WINDOW]);
+
+    let mut warm = Fixture::new("source", LEN);
+    warm.deliver("a", FAR);
+    let kilobytes = ["a", "b", "c"].map(|reader| warm.push(reader) / 1_000);
+    assert_eq!(kilobytes, [131, 31, 3]);
 }
 
-fn pushed_after(delay: Duration, change: impl Fn(&mut Request)) -> usize {
+#[test]
+fn readers_beyond_twice_the_budget_wait_for_the_first_credits() {
+    let mut fixture = Fixture::new("source", LEN);
+    let total: usize = (0..40).map(|reader| fixture.push(&reader.to_string())).sum();
+    assert!(total < 2 * COLD_BUDGET + MIN_FIRST_WINDOW, "{total}");
+
+    fixture.send("0", credit(4));
+    assert_eq!(fixture.send("39", PULL), ["39 part"]);
+}
+
+#[test]
+fn a_prompt_receipt_raises_the_budget_for_a_while_and_by_its_size() {
+    let budget_after = |len, delay, rest| {
+        let mut fixture = Fixture::new("owner", len);
+        fixture.deliver("a", delay);
+        fixture.wait(rest);
+        fixture.push("a")
+    };
+
+    assert_eq!(budget_after(LEN, FAR, WARM_PERIOD - FAR), WARM_BUDGET);
+    assert_eq!(budget_after(LEN, FAR, WARM_PERIOD), COLD_BUDGET);
+    assert_eq!(budget_after(LEN, 10 * FAR, FAR), COLD_BUDGET);
+    assert!(budget_after(5_000, FAR, FAR) < 45_000);
+}
+
+#[test]
+fn a_paused_reader_returns_its_share_of_the_budget_and_gets_no_second_push() {
+    let mut fixture = Fixture::new("owner", 30_000);
+    fixture.push("paused");
+    fixture.wait(2 * INTERVAL);
+
+    assert!(!fixture.source.may_push("paused", LEN));
+    assert!(fixture.source.may_push("other", LEN));
+    assert_eq!(fixture.push("other"), COLD_BUDGET);
+}
+
+#[test]
+fn a_receipt_shows_whether_its_reader_is_fast_and_wants_pushes() {
     let mut fixture = Fixture::new("owner", LEN);
-    fixture.deliver("other", FAR, |_| {});
-    fixture.deliver("a", delay, change);
-    fixture.push("a")
-}
+    assert!(fixture.deliver("a", FAR).unwrap().was_prompt());
+    assert_eq!(fixture.deliver("a", 10 * FAR), Some(LastDelivery::Late));
 
-#[test]
-fn a_push_needs_a_prompt_receipt_that_allows_it_on_the_same_path() {
-    assert_eq!(pushed_after(FAR, |_| {}), LEN);
-    assert_eq!(pushed_after(10 * FAR, |_| {}), 0);
-    let of_older_node = PullStep::Receipt { parts: 3, allows_push: false };
-    assert_eq!(pushed_after(FAR, |receipt| receipt.step = of_older_node), 0);
-    let other_path = Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 1 };
-    assert_eq!(pushed_after(FAR, |receipt| receipt.target.last_path = Some(other_path)), 0);
-}
-
-#[test]
-fn over_tcp_or_a_short_path_a_push_sends_no_more_than_a_pull_would() {
-    let over_tcp = pushed_after(FAR, |receipt| receipt.is_multiplexed = false);
-    let nearby = pushed_after(Duration::ZERO, |receipt| receipt.round_trip = FAR / 50);
-    for len in [over_tcp, nearby] {
-        assert!((1..=MIN_CREDIT).contains(&len), "{len}");
+    let declining = PullStep::Receipt { parts: 1, allows_push: false };
+    for (is_validated, expected) in [(true, Some(LastDelivery::Declined)), (false, None)] {
+        let receipt = Request { is_validated, ..request("a", declining) };
+        let handled = fixture.source.handle(&fixture.log, receipt, fixture.now);
+        assert_eq!(handled.last_delivery, expected);
     }
 }
 
 #[test]
-fn a_permit_is_used_once_and_expires() {
-    let mut fixture = Fixture::new("owner", LEN);
-    fixture.deliver("a", FAR, |_| {});
-    fixture.deliver("b", FAR, |_| {});
-    assert_eq!([fixture.push("a"), fixture.push("a")], [LEN, 0]);
-    fixture.wait(PERMIT_LIFETIME);
-    assert_eq!(fixture.push("b"), 0);
+fn very_large_replies_and_those_over_datagrams_need_a_slot_from_the_start() {
+    assert!(Uplink::new(LINK).is_light(MAX_LIGHT_LEN));
+    assert!(!Uplink::new(LINK).is_light(MAX_LIGHT_LEN + 1));
+    assert!(!Uplink::new(LinkLimits::default()).is_light(MAX_GOSSIPED_LEN + 1));
 }
 
 #[test]
-fn the_unconfirmed_bytes_of_all_pushes_are_bounded() {
-    let mut fixture = Fixture::new("owner", LEN);
-    let readers: Vec<String> = (0..20).map(|reader| reader.to_string()).collect();
-    readers.iter().for_each(|reader| fixture.deliver(reader, FAR, |_| {}));
-    let total: usize = readers.iter().map(|reader| fixture.push(reader)).sum();
-    assert!((MAX_PUSHED..MAX_PUSHED + 20 * INITIAL_WINDOW).contains(&total), "{total}");
+fn two_missing_first_credits_show_a_slow_uplink_unless_a_handshake_explains_them() {
+    let is_light_after = |silent: &[&str], handshake| {
+        let mut fixture = Fixture::new("owner", LEN);
+        for reader in silent {
+            fixture.handle(Request { handshake, ..fixture.distant(reader, PULL) });
+        }
+        fixture.wait(3 * FAR);
+        fixture.source.light_len() >= LEN
+    };
+
+    assert!(is_light_after(&["a"], Duration::ZERO));
+    assert!(!is_light_after(&["a", "b"], Duration::ZERO));
+    assert!(is_light_after(&["a", "b"], 2 * FAR));
 }
 
 #[test]
 fn two_overdue_readers_show_a_slow_uplink_unless_another_was_prompt() {
     let is_light_after = |silent: &[&str], prompt: &[&str]| {
         let mut fixture = Fixture::new("owner", LEN);
-        fixture.deliver("a", FAR, |_| {});
+        fixture.deliver("a", FAR);
         for reader in silent {
             fixture.send(reader, PULL);
         }
-        prompt.iter().for_each(|reader| fixture.deliver(reader, FAR, |_| {}));
+        for reader in prompt {
+            fixture.deliver(reader, FAR);
+        }
         fixture.wait(INTERVAL);
         fixture.source.light_len() >= LEN
     };
     assert!(is_light_after(&["a"], &[]));
     assert!(!is_light_after(&["a", "b"], &[]));
     assert!(is_light_after(&["a", "b"], &["c"]));
+}
+
+#[test]
+fn on_a_slow_uplink_only_the_leader_continues_unless_it_is_paused() {
+    for (is_paused, expected) in [(false, "b busy"), (true, "b part")] {
+        let mut fixture = Fixture::new("owner", 5 * LEN);
+        for reader in ["leader", "b", "c"] {
+            fixture.push(reader);
+        }
+        if !is_paused {
+            fixture.send("leader", credit(1));
+        }
+
+        fixture.wait(INTERVAL);
+        assert_eq!(fixture.send("b", credit(1))[0], expected);
+        assert_eq!(fixture.send("leader", credit(4))[0], "leader part");
+    }
+}
+
+#[test]
+fn on_a_slow_uplink_a_write_that_fit_in_the_first_window_is_left_to_its_reader() {
+    let mut fixture = Fixture::new("source", 30_000);
+    for reader in ["leader", "b", "c"] {
+        fixture.push(reader);
+    }
+
+    fixture.wait(INTERVAL);
+    assert_eq!(fixture.send("b", credit(1)), ["b busy"]);
+}
+
+/// A reader would not confirm such a part by itself, so the stream would stall.
+#[test]
+fn a_small_window_continues_after_a_tiny_part() {
+    let mut fixture = Fixture::new("owner", 250);
+    fixture.log.entries.set("next", &"x".repeat(2_850), None, fixture.now).unwrap();
+    fixture.log.entries.seal(|_| None);
+
+    let pull = Request { window: Window::new(MIN_FIRST_WINDOW), ..fixture.request("a", PULL) };
+    assert_eq!(fixture.handle(pull), ["a part", "a last"]);
+}
+
+#[test]
+fn false_credits_cannot_grow_the_state_or_the_windows_without_bound() {
+    let mut fixture = Fixture::new("owner", 1_000_000);
+    let window = Window::new(usize::MAX);
+
+    for reader in (0..8 * MAX_SLOTS).map(|reader| reader.to_string()) {
+        for step in [PULL, credit(u32::MAX), credit(u32::MAX)] {
+            let request = Request { window, ..fixture.request(&reader, step) };
+            fixture.source.handle(&fixture.log, request, fixture.now);
+            fixture.source.poll(&fixture.log, fixture.now);
+
+            let replies = &fixture.source.replies;
+            let reserved: usize = replies.iter().map(Reply::reserved).sum();
+            assert!(replies.len() <= 3 * MAX_SLOTS);
+            assert!(reserved <= TOTAL_CREDIT + replies.len() * MIN_CREDIT, "{reserved}");
+        }
+    }
 }

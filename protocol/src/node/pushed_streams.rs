@@ -1,0 +1,104 @@
+//! Opens and accepts *pushed streams*, which follow their offer without waiting for a pull (rule
+//! T8).
+//!
+//! A pull shows that its sender receives messages at its address. A pushed stream lacks that proof,
+//! so both ends require that the transport authenticates the peer, or that the path has been
+//! *validated* before (rule P6).
+
+use std::time::Duration;
+
+use crate::id::NodeId;
+use crate::message::{Header, PullStep, Window};
+use crate::node::{Node, Origin, Target, View};
+use crate::path::Peer;
+use crate::transfers::{Cursor, LastDelivery, PushedStream, Request};
+use crate::tuning::{HANDSHAKE_ROUND_TRIPS, push_window};
+use crate::wire::{Held, Version};
+
+impl View<'_> {
+    /// Returns where a stream to a member may be pushed, and the token that validates its credits.
+    pub(super) fn stream_route(self, reader: &NodeId) -> Option<(Target, u64)> {
+        // The transport verifies the member's identity, at whichever address it connects to it.
+        if self.own.credentials.are_required() {
+            return Some((self.target(reader)?, self.own.tokens.issue_to_node(reader, self.now)));
+        }
+
+        let is_connected = self.members.get(reader)?.contact.reach.is_connected(self.now);
+        let target = self.validated_target(reader).filter(|_| is_connected)?;
+        let origin = Origin { path: target.last_path?, peer: None };
+        Some((target, self.own.tokens.issue(&origin, self.now)))
+    }
+}
+
+impl Node {
+    /// Serves a log as if the recipient of its offer had pulled it.
+    pub(super) fn push_stream(&mut self, stream: PushedStream) {
+        let Some(request) = self.implied_pull(stream) else { return };
+
+        // A reader that is paused, or too old to accept the stream, never sends a receipt.
+        if let Some(member) = self.members.get_mut(&request.reader) {
+            member.contact.last_delivery = LastDelivery::Late;
+        }
+        self.serve_request(request);
+    }
+
+    /// Returns the pull that a pushed stream replies to.
+    fn implied_pull(&self, stream: PushedStream) -> Option<Request> {
+        let PushedStream { reader, nonce, log } = stream;
+        let (target, token) = self.view().stream_route(&reader)?;
+        let contact = &self.members.get(&reader)?.contact;
+
+        // A new connection may use another carrier than the last one.
+        let needs_dial = !contact.reach.is_connected(self.now);
+        let is_multiplexed = contact.is_multiplexed && !needs_dial;
+        let round_trip = self.exchanges.round_trip_to(contact.round_trip.distance());
+        let max_window = contact.last_delivery.max_first_window();
+
+        Some(Request {
+            reader,
+            target,
+            token,
+            nonce,
+            step: PullStep::Open { offers_credit: true, asks_to_fetch: false },
+            window: Window::new(push_window(round_trip, is_multiplexed).min(max_window)),
+            logs: vec![Cursor::new(log, Held::default())],
+            wants_more: false,
+            is_validated: true,
+            is_multiplexed,
+            is_pushed: true,
+            handshake: if needs_dial { round_trip * HANDSHAKE_ROUND_TRIPS } else { Duration::ZERO },
+            round_trip,
+        })
+    }
+
+    /// Prepares for a stream that a member is pushing.
+    ///
+    /// The transport must have congestion control, because a stream relies on it to set the speed.
+    pub(super) fn expect_stream(
+        &mut self,
+        owner: &str,
+        origin: &Origin,
+        header: &Header<'_>,
+        nonce: u64,
+    ) {
+        let Some((node_id, member)) = self.members.get_key_value(&header.sender.node_id) else {
+            return;
+        };
+        let contact = &member.contact;
+        let is_validated = origin.peer.is_some() || contact.path == Some(origin.path);
+        let has_streams =
+            self.link.has_congestion_control() && header.versions.contains(Version::V2 as u8);
+        if !is_validated || !has_streams {
+            return;
+        }
+
+        let peer = Peer {
+            node_id: node_id.clone(),
+            path: origin.path,
+            token: contact.token,
+            versions: header.versions,
+        };
+        let distance = self.exchanges.round_trip_to(contact.round_trip.distance());
+        self.reader.expect_stream(&mut self.members, owner, peer, nonce, distance, self.now);
+    }
+}

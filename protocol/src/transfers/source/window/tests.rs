@@ -1,0 +1,72 @@
+use super::*;
+use crate::message::Window;
+use crate::transfers::source::tests::{PULL, request};
+use crate::tuning::MIN_CREDIT;
+
+fn pull() -> Request {
+    Request { round_trip: Duration::from_millis(50), ..request("reader", PULL) }
+}
+
+fn push() -> Request {
+    Request { is_pushed: true, ..pull() }
+}
+
+/// Returns the window after `len` bytes were confirmed in this many milliseconds.
+fn earned(request: &Request, len: usize, millis: i64) -> usize {
+    let mut window = EarnedWindow::open(request, 0, false, Timestamp::ZERO);
+    window.confirm(len);
+    window.bytes(request, false, Timestamp::from_millis(millis))
+}
+
+#[test]
+fn a_first_window_is_the_rest_of_the_budget_within_bounds() {
+    let first = |budget| EarnedWindow::open(&pull(), budget, false, Timestamp::ZERO).first();
+    assert_eq!([0, 10_000, 100_000].map(first), [MIN_FIRST_WINDOW, 10_000, MIN_CREDIT]);
+}
+
+#[test]
+fn a_window_follows_the_measured_rate() {
+    assert_eq!(earned(&push(), 0, 50), MIN_FIRST_WINDOW);
+    assert_eq!(earned(&push(), 3_000, 50), 36_000);
+    assert_eq!(earned(&push(), 3_000, 300), 6_000);
+}
+
+#[test]
+fn a_burst_that_passes_instantly_earns_no_more() {
+    assert_eq!(earned(&push(), 3_000, 0), 36_000);
+}
+
+#[test]
+fn a_handshake_does_not_lower_the_rate() {
+    let on_new_connection = Request { handshake: Duration::from_millis(100), ..push() };
+    assert_eq!(earned(&on_new_connection, 3_000, 150), 36_000);
+}
+
+#[test]
+fn only_a_pushed_stream_on_a_long_multiplexed_path_exceeds_its_credit() {
+    assert_eq!(earned(&push(), usize::MAX, 50), 128 << 10);
+
+    let over_tcp = Request { is_multiplexed: false, ..push() };
+    let nearby = Request { round_trip: Duration::from_millis(1), ..push() };
+    for request in [pull(), over_tcp, nearby] {
+        assert_eq!(earned(&request, usize::MAX, 50), MIN_CREDIT);
+    }
+}
+
+#[test]
+fn a_window_stays_large_enough_for_its_reader_to_confirm_it() {
+    let generous = Request { window: Window::new(80_000), ..pull() };
+    assert_eq!(earned(&generous, 1, 5_000), 20_000);
+}
+
+#[test]
+fn the_leader_gets_all_credit_that_its_reader_has_granted() {
+    let later = Timestamp::from_millis(5_000);
+    for (request, first) in [(pull(), MIN_CREDIT), (push(), MIN_FIRST_WINDOW)] {
+        let mut window = EarnedWindow::open(&request, 0, true, Timestamp::ZERO);
+        assert_eq!(window.first(), first);
+
+        window.confirm(1);
+        assert_eq!(window.bytes(&request, true, later), MIN_CREDIT);
+    }
+}
