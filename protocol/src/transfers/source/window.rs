@@ -31,6 +31,8 @@ pub(super) struct EarnedWindow {
     is_pushed: bool,
     /// The window until the first credit, in bytes.
     first: usize,
+    /// The bytes that the stream has sent.
+    sent: usize,
     /// The bytes that credits have confirmed.
     confirmed: usize,
 }
@@ -46,6 +48,7 @@ impl EarnedWindow {
             opened_at: now + handshake,
             is_pushed,
             first: window.bytes().min(share),
+            sent: 0,
             confirmed: 0,
         }
     }
@@ -56,6 +59,15 @@ impl EarnedWindow {
 
     pub(super) fn confirmed(&self) -> usize {
         self.confirmed
+    }
+
+    /// Returns the unconfirmed bytes that were sent after the first window.
+    pub(super) fn earned_in_flight(&self) -> usize {
+        self.sent.saturating_sub(self.confirmed.max(self.first))
+    }
+
+    pub(super) fn record_sent(&mut self, len: usize) {
+        self.sent = self.sent.saturating_add(len);
     }
 
     /// Records that a credit has confirmed `len` more bytes.

@@ -39,6 +39,12 @@ impl Fixture {
     }
 }
 
+fn value_len(bytes: &[u8]) -> usize {
+    let packet = Packet::decode(bytes, &DecodeLimits::default()).unwrap();
+    let Content::Gossip(gossip) = &packet.message().unwrap().content else { panic!("no gossip") };
+    gossip.give.iter().flat_map(|delta| &delta.entries).map(|entry| entry.op.payload_len()).sum()
+}
+
 #[test]
 fn all_readers_start_immediately_on_a_shared_budget() {
     let mut cold = Fixture::new("source", 20_000);
@@ -59,6 +65,26 @@ fn readers_beyond_twice_the_budget_wait_for_the_first_credits() {
 
     fixture.send("0", credit(4));
     assert_eq!(fixture.send("39", PULL), ["39 part"]);
+}
+
+/// A traffic shaper may have let the first windows pass, and queue everything after them.
+#[test]
+fn all_streams_together_send_about_twice_what_has_been_confirmed() {
+    let mut fixture = Fixture::new("source", LEN);
+    fixture.deliver("long ago", FAR);
+    fixture.wait(WARM_PERIOD);
+
+    let readers = ["a", "b", "c", "d", "e", "f", "g"];
+    let confirmed: usize = readers.map(|reader| fixture.push(reader)).iter().sum();
+    fixture.wait(FAR);
+    for reader in readers {
+        fixture.source.handle(&fixture.log, fixture.distant(reader, credit(4)), fixture.now);
+    }
+
+    let sent = std::iter::from_fn(|| fixture.source.poll(&fixture.log, fixture.now));
+    let sent: usize = sent.flat_map(|batch| batch.messages).map(|bytes| value_len(&bytes)).sum();
+    assert!((confirmed * 3 / 2..confirmed * 5 / 2).contains(&sent), "{sent} after {confirmed}");
+    assert_eq!(fixture.source.unsent(), 0);
 }
 
 #[test]
