@@ -155,6 +155,23 @@ impl StoredKeys {
         changes.iter().filter_map(file).collect()
     }
 
+    /// Records which keys have a file after a commit, releases them, and waits for the disk.
+    fn finish(&self, reservation: Reservation<'_>, committed: io::Result<()>) -> io::Result<()> {
+        let mut index = self.index();
+        for (key, value) in reservation.changes {
+            if value.is_some() {
+                index.stored.insert((*key).to_owned());
+            } else if committed.is_ok() {
+                index.stored.remove(*key);
+            }
+        }
+        drop(index);
+        drop(reservation);
+
+        let stored = committed.and_then(|()| self.folder.sync());
+        stored.map_err(|error| self.explain(&error, "a restart may undo this change"))
+    }
+
     fn explain(&self, error: &io::Error, outcome: &str) -> io::Error {
         let path = self.folder.path.display();
         io::Error::other(format!(
@@ -188,20 +205,7 @@ impl KeyStore for StoredKeys {
             return Ok(());
         }
 
-        let committed = self.folder.commit(staged);
-        let mut index = self.index();
-        for (key, value) in changes {
-            if value.is_some() {
-                index.stored.insert((*key).to_owned());
-            } else if committed.is_ok() {
-                index.stored.remove(*key);
-            }
-        }
-        drop(index);
-        drop(reservation);
-
-        let stored = committed.and_then(|()| self.folder.sync());
-        stored.map_err(|error| self.explain(&error, "a restart may undo this change"))
+        self.finish(reservation, self.folder.commit(staged))
     }
 
     fn fault(&self) -> Option<String> {
