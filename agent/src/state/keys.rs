@@ -112,7 +112,7 @@ impl StoredKeys {
         self.folder.set_aside(&file_name(key), reason)
     }
 
-    /// Atomically removes the stored values of keys that have changed in the configuration.
+    /// Removes the stored values of keys that have changed in the configuration.
     ///
     /// `apply` writes the changes to the node. If that fails, nothing changes here either.
     pub(crate) fn reconfigure(
@@ -121,12 +121,22 @@ impl StoredKeys {
         apply: impl Fn() -> io::Result<()>,
     ) -> io::Result<()> {
         let removals: Vec<Change<'_>> = changes.iter().map(|(key, _)| (*key, None)).collect();
-        let mut applied = Ok(());
-        self.write_all(&removals, &mut || {
-            applied = apply().map(|()| self.record_configured(changes));
-            applied.is_ok()
-        })?;
-        applied
+        let reservation = self.reserve(&removals);
+        apply()?;
+        self.record_configured(changes);
+
+        let files = self.files(&removals);
+        if files.is_empty() {
+            return Ok(());
+        }
+
+        // A full disk has no room for a journal. If a crash then leaves some of the files behind,
+        // `load` drops them, because they name the previous configured value.
+        let staged = self.folder.stage(files.iter().map(|(name, _)| (name.clone(), None::<()>)));
+        let removed = staged
+            .and_then(|staged| self.folder.commit(staged))
+            .or_else(|_| files.iter().try_for_each(|(name, _)| self.folder.unlink(name)));
+        self.finish(reservation, removed)
     }
 
     fn record_configured(&self, changes: &[Change<'_>]) {

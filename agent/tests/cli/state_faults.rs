@@ -96,12 +96,33 @@ fn start_through(wrapper: &mut Command, state: &Path, args: &[&str]) -> Agent {
 }
 
 /// A limit on the size of files stands in for a full disk.
+fn start_on_full_disk(state: &Path, args: &[&str]) -> Agent {
+    let mut limited = Command::new("/bin/sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$@\"", "sh"]).env_clear();
+    start_through(&mut limited, state, args)
+}
+
+#[test]
+fn a_reload_on_a_full_disk_replaces_several_stored_keys_for_good() {
+    let config = Folder::with("");
+    let state = crate::short_folder();
+    start(state.path(), &[]).run(&["set", "zone=a", "tier=a", "kept=a"]).success();
+    let flag = format!("--config={}", config.file().display());
+    let mut agent = start_on_full_disk(state.path(), &[&flag]);
+
+    fs::write(config.file(), "keys = { zone = 'b', tier = 'b' }").expect("written");
+    agent.process.signal("HUP");
+
+    assert!(agent.process.log_line("configuration reloaded").contains("complete=true"));
+    assert_eq!(agent.keys_of("a"), json!({"zone": "b", "tier": "b", "kept": "a"}));
+    drop(agent);
+    assert_eq!(start(state.path(), &[]).keys_of("a"), json!({"kept": "a"}));
+}
+
 #[test]
 fn an_agent_on_a_full_disk_runs_and_says_so() {
     let state = crate::short_folder();
-    let mut limited = Command::new("/bin/sh");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$@\"", "sh"]).env_clear();
-    let mut agent = start_through(&mut limited, state.path(), &[]);
+    let mut agent = start_on_full_disk(state.path(), &[]);
     agent.process.log_line("the state folder cannot be written");
     assert_eq!(agent.get("/ready"), "ready: the state folder cannot be written\n");
     assert_found(&doctor(&agent), &["fault state"]);
