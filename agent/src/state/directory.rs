@@ -86,6 +86,15 @@ pub(super) fn read<T: Serialize + DeserializeOwned>(
     })
 }
 
+pub(super) fn names(folder: &Path) -> io::Result<Vec<String>> {
+    let entries = fs::read_dir(folder)?;
+    entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+pub(super) fn is_journal(name: &str) -> bool {
+    name.starts_with(STAGED_PREFIX) && name.ends_with(JOURNAL_SUFFIX)
+}
+
 /// Writes a temporary file, without waiting for the disk.
 fn draft(folder: &Path, data: &impl Serialize) -> io::Result<NamedTempFile> {
     let envelope = Envelope { version: VERSION, checksum: checksum(data)?, data };
@@ -130,7 +139,7 @@ impl Directory {
         let folder = Directory { path: path.to_owned(), handle, fault: Mutex::default() };
         let mut staged = folder.names()?;
         staged.retain(|name| name.starts_with(STAGED_PREFIX));
-        for name in staged.iter().filter(|name| name.ends_with(JOURNAL_SUFFIX)) {
+        for name in staged.iter().filter(|name| is_journal(name)) {
             folder.replay(folder.read(name)?.unwrap_or_default())?;
         }
         for name in staged {
@@ -141,8 +150,7 @@ impl Directory {
     }
 
     pub(super) fn names(&self) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(&self.path)?;
-        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        names(&self.path)
     }
 
     /// `None` if the file does not exist, or is damaged and has been set aside.

@@ -63,7 +63,7 @@ pub(crate) fn check(config: &Config) -> Result<Option<String>, Failure> {
     let Some(path) = &config.state_dir else { return Ok(None) };
     let is_of_another_user =
         |found: std::fs::Metadata| ![0, rustix::process::geteuid().as_raw()].contains(&found.uid());
-    match examine(path) {
+    match examine(path, &Owner::of(config)) {
         Ok(Content::Whole(found)) if found != Owner::of(config) => Ok(Some(format!(
             "the state directory {} belongs to {found}, so its keys and peers will be set aside at \
              startup; to adopt them, delete {} in it",
@@ -84,11 +84,33 @@ pub(crate) fn check(config: &Config) -> Result<Option<String>, Failure> {
     }
 }
 
-fn examine(path: &Path) -> io::Result<Content<Owner>> {
+fn examine(path: &Path, own: &Owner) -> io::Result<Content<Owner>> {
     // The agent creates the folders that are missing.
     let path = std::path::absolute(path)?;
     let existing = path.ancestors().find(|above| above.symlink_metadata().is_ok());
     directory::probe(existing.unwrap_or(&path))?;
     check_format(&path)?;
-    directory::read(&path, owner::FILE)
+
+    // The files of another node are moved without being read.
+    let owner = directory::read::<Owner>(&path, owner::FILE)?;
+    let is_foreign = matches!(&owner, Content::Whole(found) if found != own);
+    check_files(&path, |name| directory::is_journal(name) || (is_content(name) && !is_foreign))?;
+    check_files(&path.join(own.subfolder()), is_content)?;
+    Ok(owner)
+}
+
+/// Whether a file has keys or peers.
+fn is_content(name: &str) -> bool {
+    name == peers::FILE || keys::is_key_file(name)
+}
+
+/// Fails if a file that the start would read is unreadable, or has a newer format.
+fn check_files(folder: &Path, is_read_at_start: impl Fn(&str) -> bool) -> io::Result<()> {
+    if !folder.is_dir() {
+        return Ok(());
+    }
+    for name in directory::names(folder)?.iter().filter(|name| is_read_at_start(name)) {
+        directory::read::<serde_json::Value>(folder, name)?;
+    }
+    Ok(())
 }

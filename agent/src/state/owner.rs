@@ -11,8 +11,8 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::directory::{Directory, hash};
-use super::{keys, peers};
+use super::directory::{self, Directory, hash};
+use super::is_content;
 use crate::config::Config;
 
 pub(super) const FILE: &str = "owner.json";
@@ -36,7 +36,7 @@ impl Owner {
     }
 
     /// Where its files are while another node uses the folder.
-    fn subfolder(&self) -> String {
+    pub(super) fn subfolder(&self) -> String {
         format!(
             "foreign-{}",
             &hash(format!("{}\0{}", self.cluster_id, self.node_id).as_bytes())[..16]
@@ -75,11 +75,8 @@ impl Owner {
 
 /// Moves keys and peers. False if there are none.
 fn move_contents(from: &Path, to: &Path) -> io::Result<bool> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(from)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        names.extend((name == peers::FILE || keys::is_key_file(&name)).then_some(name));
-    }
+    let mut names = directory::names(from)?;
+    names.retain(|name| is_content(name));
     if names.is_empty() {
         return Ok(false);
     }

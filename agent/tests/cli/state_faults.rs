@@ -86,6 +86,27 @@ fn check_and_doctor_report_a_folder_that_is_impossible_or_read_only() {
     assert_eq!(paths(path).count(), 1, "the check creates nothing");
 }
 
+#[test]
+fn check_fails_on_an_unreadable_key_only_if_the_start_would_read_it() {
+    let config = Folder::with("cluster = 'test'\ntransport = 'udp'\ninsecure = true");
+    let state = config.0.path();
+    let check = |node| {
+        for path in paths(state).chain([state.to_owned()]) {
+            let mode = if path.to_string_lossy().contains("/key-") { 0 } else { 0o777 };
+            fs::set_permissions(path, Permissions::from_mode(mode)).expect("changed");
+        }
+        let mut check = without_privileges(["agent", "--check", "--node", node, "--config"]);
+        run(check.arg(config.file()).arg("--state-dir").arg(state))
+    };
+
+    start(state, &[]).run(&["set", "zone", "a"]).success();
+    assert!(check("a").failure(1).contains("key-"));
+    check("b").success();
+
+    drop(start_as("test", "b", state));
+    assert!(check("a").failure(1).contains("key-"), "the key would return with its owner");
+}
+
 /// Runs the command of an agent through another program.
 fn start_through(wrapper: &mut Command, state: &Path, args: &[&str]) -> Agent {
     let folder = crate::short_folder();
