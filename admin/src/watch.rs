@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
 use chitchat::protocol::diff_prefix;
 use chitchat::{ChitchatId, ClusterStateSnapshot, Event};
@@ -93,7 +93,12 @@ pub(crate) fn respond(
         };
         Some((frame, events))
     });
-    let headers = [(CONTENT_TYPE, framing.content_type), (CACHE_CONTROL, "no-cache")];
+    let headers = [
+        (CONTENT_TYPE, framing.content_type),
+        (CACHE_CONTROL, "no-cache"),
+        // By default, nginx holds events back until they fill its buffer.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
     (headers, Body::from_stream(frames.flat_map(stream::iter))).into_response()
 }
 

@@ -350,3 +350,16 @@ async fn the_snapshot_waits_until_the_node_has_caught_up_unless_the_client_opts_
     let _seed = spawn(&network, "10.0.0.1", "a", &[("large", &incompressible(40_000))]).await;
     assert_eq!(count(client.snapshot().await), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_stream_asks_proxies_not_to_buffer_it() {
+    let [a, _b] = cluster().await;
+    let app = router_with(a, Access::full());
+    for path in ["/v1/watch", "/v1/broadcasts/t"] {
+        for accept in ["application/json", "text/event-stream"] {
+            let request = Request::get(path).header("accept", accept).body(Body::empty());
+            let response = app.clone().oneshot(request.expect("a request")).await;
+            assert_eq!(response.expect("a response").headers()["x-accel-buffering"], "no");
+        }
+    }
+}
