@@ -171,9 +171,10 @@ impl Admin {
                 from_fn_with_state(access, access::guard),
                 map_response(error_response::as_json),
             ))
-            // Probes show nothing of the cluster, and their clients use any name.
-            .route("/live", get(probe::live))
-            .route("/ready", get(probe::ready))
+            // Probes show nothing of the cluster, and their clients use any name. HAProxy checks
+            // with OPTIONS by default.
+            .route("/live", get(probe::live).options(probe::live))
+            .route("/ready", get(probe::ready).options(probe::ready))
             .with_state(view)
     }
 

@@ -88,3 +88,11 @@ async fn readiness_can_require_a_number_of_live_nodes() {
         assert_eq!(ask(&app, "GET", "/ready", "").await.0, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_probes_answer_options_as_they_answer_get() {
+    let app = router(spawn(&MemoryNetwork::new(1), "10.0.0.2", "b", &[]).await);
+    for path in ["/live", "/ready"] {
+        assert_eq!(ask(&app, "OPTIONS", path, "").await, ask(&app, "GET", path, "").await);
+    }
+}
