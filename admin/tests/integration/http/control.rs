@@ -1,11 +1,13 @@
 //! Routes that change state.
 
+use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use chitchat::NodeStatus;
 use chitchat_admin::api::{Left, WriteResult};
-use chitchat_admin::control_router;
+use chitchat_admin::{KeyStore, control_router, control_router_with};
 
 use crate::http::common::{ask, cluster, error};
 
@@ -100,4 +102,46 @@ async fn several_keys_change_together_or_not_at_all() {
     assert_eq!([a.get("zone"), a.get("role")], [Some("a".into()), None]);
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert_eq!(a.get("tier"), None);
+}
+
+/// Records single changes, but has no room for the key `full`.
+#[derive(Default)]
+struct Store(Mutex<Vec<String>>);
+
+impl KeyStore for Store {
+    fn write(
+        &self,
+        key: &str,
+        value: Option<&str>,
+        apply: &mut dyn FnMut() -> bool,
+    ) -> io::Result<()> {
+        if key == "full" {
+            return Err(io::Error::other("no room"));
+        }
+        let mut changes = self.0.lock().expect("a lock");
+        changes.extend(apply().then(|| format!("{key}={}", value.unwrap_or("none"))));
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_changes_only_if_both_the_store_and_the_node_accept_it() {
+    let [a, _b] = cluster().await;
+    let store = Arc::new(Store::default());
+    let app = control_router_with(a.clone(), store.clone());
+
+    for (method, uri, body, expected) in [
+        ("PUT", "/v1/keys/zone", "a", StatusCode::OK),
+        ("PUT", "/v1/keys/lease?ttl=1h", "a", StatusCode::OK),
+        ("DELETE", "/v1/keys/role", "", StatusCode::OK),
+        ("PUT", "/v1/keys/%00k", "a", StatusCode::BAD_REQUEST),
+        ("PUT", "/v1/keys/full", "a", StatusCode::INSUFFICIENT_STORAGE),
+        ("POST", "/v1/keys", r#"{"delete": ["zone", "lease"]}"#, StatusCode::INSUFFICIENT_STORAGE),
+    ] {
+        assert_eq!(ask(&app, method, uri, body).await.0, expected, "{method} {uri}");
+    }
+
+    assert_eq!(*store.0.lock().expect("a lock"), ["zone=a", "lease=none", "role=none"]);
+    let are_set = ["zone", "lease", "role", "full"].map(|key| a.get(key).is_some());
+    assert_eq!(are_set, [true, true, false, false]);
 }
