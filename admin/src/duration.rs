@@ -1,4 +1,7 @@
 //! Parses durations such as `30s`, `1.5h` or `1day 2h`, in the spellings of the command line.
+//!
+//! The command line uses humantime, which is unmaintained (RUSTSEC-2026-0542) and would fail the
+//! audits of this library's users. The tests keep both parsers in agreement.
 
 use std::time::Duration;
 
