@@ -3,8 +3,11 @@
 //! The configuration in effect changes only through [`Config::adopt`]. A setting that belongs to no
 //! [`Part`] therefore keeps its value from startup, and is reported as awaiting a restart.
 
-use super::settings::KEYS_TABLE;
-use super::{Config, TlsFiles, Transport};
+use std::path::{PathBuf, absolute};
+
+use super::parse::{address, boolean, count, duration_or_off, log_filter, number, size};
+use super::settings::{KEYS_TABLE, Setting};
+use super::{Config, SETTINGS, TlsFiles, Transport, Values};
 
 /// A part of the configuration that a reload applies atomically, whether or not other parts fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,4 +79,53 @@ impl Config {
             }
         }
     }
+}
+
+impl Values {
+    /// The names of settings that differ, regardless of origin and spelling. Ignores key-values.
+    fn differences(&self, other: &Values) -> impl Iterator<Item = &'static str> {
+        let changed = SETTINGS.iter().filter(|it| self.canonical(it) != other.canonical(it));
+        changed.map(|setting| setting.name)
+    }
+
+    /// Returns the values of a setting in a form that all their spellings share.
+    fn canonical(&self, setting: &Setting) -> Vec<String> {
+        let texts = self.given(setting.name).iter().map(|given| &given.text);
+        let mut values: Vec<_> = match setting.value {
+            // An empty value switches a path off.
+            "DIR" | "FILE" | "PATH" if texts.clone().all(|text| !text.is_empty()) => {
+                self.paths(setting.name).into_iter().map(canonical_path).collect()
+            }
+            // Settings that the transport does not use may be invalid.
+            _ => {
+                texts.map(|it| canonical_text(setting, it).unwrap_or_else(|_| it.clone())).collect()
+            }
+        };
+
+        // Addresses are listed by preference, but other lists are sets.
+        if setting.value != "ADDR" {
+            values.sort();
+        }
+        values
+    }
+}
+
+fn canonical_path(path: PathBuf) -> String {
+    let path: PathBuf = absolute(&path).unwrap_or(path).components().collect();
+    path.display().to_string()
+}
+
+fn canonical_text(setting: &Setting, text: &str) -> Result<String, String> {
+    Ok(match setting.value {
+        "ADDR" | "HOST:PORT" => address(text)?.to_string(),
+        "BOOL" => boolean(text)?.to_string(),
+        "COUNT" => count(text)?.to_string(),
+        "LEVEL" => log_filter(text)?.to_string(),
+        "NUMBER" => number(text)?.to_string(),
+        "SIZE" => size::<u64>(text)?.to_string(),
+        "TIME" => format!("{:?}", duration_or_off(text)?.unwrap_or_default()),
+        "NAME" if setting.name == "transport" => text.trim().to_ascii_lowercase().replace('_', "-"),
+        "ACTION" | "FORMAT" | "NAME" => text.trim().to_ascii_lowercase(),
+        _ => text.to_owned(),
+    })
 }

@@ -13,7 +13,7 @@ pub(crate) struct Setting {
     pub(crate) name: &'static str,
     pub(crate) flag: &'static str,
     pub(crate) variable: &'static str,
-    /// Placeholder for the value in the help.
+    /// Placeholder for the value in the help. It also decides how two values are compared.
     pub(crate) value: &'static str,
     pub(crate) takes: Takes,
     /// The default as text. Empty if there is none, or if it depends on the host.
@@ -386,17 +386,5 @@ impl Values {
         self.settings.extend(later.settings);
         self.keys.extend(later.keys);
         self
-    }
-
-    /// The names of settings that differ, regardless of their origin. Ignores key-values.
-    pub(crate) fn differences<'a>(
-        &'a self,
-        other: &'a Values,
-    ) -> impl Iterator<Item = &'static str> {
-        let texts = |values: &'a Values, name| {
-            values.settings.get(name).into_iter().flatten().map(|given| &given.text)
-        };
-        let names = SETTINGS.iter().map(|setting| setting.name);
-        names.filter(move |name| !texts(self, *name).eq(texts(other, *name)))
     }
 }

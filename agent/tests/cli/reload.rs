@@ -162,6 +162,33 @@ fn every_setting_is_either_applied_or_named_by_each_reload_and_the_doctor() {
 }
 
 #[test]
+fn another_spelling_of_a_value_is_no_change() {
+    let spellings = [
+        ("gossip_interval", ["'500ms'", "'0.5s'"]),
+        ("keep_alive", ["'off'", "false"]),
+        ("detect_closed_ports", ["true", "'yes'"]),
+        ("fanout", ["2", "'02'"]),
+        ("phi_threshold", ["9", "9.0"]),
+        ("limits.max_key_len", ["1024", "'1KiB'"]),
+        ("transport", ["'tcp-tls'", "'TCP_TLS'"]),
+        ("log", ["'info'", "'INFO'"]),
+        ("log_format", ["'text'", "'Text'"]),
+        ("state_dir", ["'state'", "'./state/'"]),
+        ("admin.http", ["'127.0.0.1:0'", "'127.0.0.1:00'"]),
+        ("admin.show", ["['a', 'b']", "['b', 'a']"]),
+    ];
+    let [before, after] = [0, 1].map(|index| {
+        spellings.map(|(name, values)| format!("{name} = {}\n", values[index])).concat() + SECURE
+    });
+    let mut agent = start(&before);
+
+    edit(&agent, &after);
+
+    let found = doctor(&agent) + &reload(&mut agent, true);
+    assert!(!found.contains("pending") && !found.contains("after a restart"), "{found}");
+}
+
+#[test]
 fn the_doctor_warns_of_plaintext_for_as_long_as_it_is_in_use() {
     let mut agent = start(PLAIN);
     edit(&agent, SECURE);
