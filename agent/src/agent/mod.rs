@@ -15,6 +15,8 @@ mod start;
 
 use std::path::PathBuf;
 
+use tokio::signal::unix::{SignalKind, signal};
+
 use crate::config::{Config, Flags};
 use crate::exit::Failure;
 use crate::output::printable;
@@ -73,9 +75,14 @@ fn report_to_systemd(failure: Failure) -> Failure {
 }
 
 fn load_and_run(args: &Args) -> Result<(), Failure> {
-    let config = Config::load(args.config.as_deref(), &args.flags)?;
+    let load = || Config::load(args.config.as_deref(), &args.flags);
     if args.check {
-        return check::run(&config, args.json);
+        return check::run(&load()?, args.json);
     }
-    block_on_with_node_thread(async |node_thread| run::run(config, args, node_thread).await)
+
+    block_on_with_node_thread(async |node_thread| {
+        // An early SIGHUP would kill the process. The other signals should, while a file hangs.
+        let hang_up = signal(SignalKind::hangup()).map_err(Failure::failed)?;
+        run::run(load()?, args, hang_up, node_thread).await
+    })
 }

@@ -48,12 +48,12 @@ struct Signals {
 }
 
 impl Signals {
-    fn new() -> Result<Signals, Failure> {
+    fn new(hang_up: Signal) -> Result<Signals, Failure> {
         let listen = |kind| signal(kind).map_err(Failure::failed);
         Ok(Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            hang_up: listen(SignalKind::hangup())?,
+            hang_up,
         })
     }
 
@@ -77,7 +77,12 @@ enum End {
     DemoIsGone,
 }
 
-pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Result<(), Failure> {
+pub(super) async fn run(
+    config: Config,
+    args: &Args,
+    hang_up: Signal,
+    node_thread: &Handle,
+) -> Result<(), Failure> {
     let start_deadline = tokio::time::Instant::now() + MAX_START;
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
@@ -86,7 +91,7 @@ pub(super) async fn run(config: Config, args: &Args, node_thread: &Handle) -> Re
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::new(hang_up)?;
 
     let mut credentials = Credentials::default();
     let node = tokio::select! {

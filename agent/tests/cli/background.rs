@@ -6,7 +6,7 @@ use std::os::unix::net::UnixListener;
 use std::process::Command;
 
 use crate::agent::Agent;
-use crate::process::{chitchat, run};
+use crate::process::{Running, chitchat, run};
 
 #[test]
 fn a_file_that_hangs_blocks_neither_commands_nor_signals_and_doctor_says_so() {
@@ -23,6 +23,21 @@ fn a_file_that_hangs_blocks_neither_commands_nor_signals_and_doctor_says_so() {
     assert!(doctor.out.contains("check the file system"), "{doctor:?}");
     agent.process.signal("TERM");
     assert_eq!(agent.process.wait(), Some(0));
+}
+
+#[test]
+fn sighup_during_the_start_causes_a_reload_once_the_agent_runs() {
+    let folder = crate::short_folder();
+    let file = folder.path().join("chitchat.toml");
+    run(Command::new("mkfifo").arg(&file)).success();
+    let mut command = crate::agent::command(folder.path(), "a");
+    let mut agent = Running::start(command.arg("--config").arg(&file));
+
+    let writer = crate::agent::open_pipe(&file);
+    agent.signal("HUP");
+    drop(writer);
+
+    agent.log_line("configuration reloaded");
 }
 
 #[test]
