@@ -57,7 +57,9 @@ const EXAMPLE: &str = r#"Example of a configuration file:
   role = "indexer""#;
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    load_and_run(args).map_err(report_to_systemd)
+    let ended = load_and_run(args).map_err(report_to_systemd);
+    service::flush();
+    ended
 }
 
 /// Shows why the agent ends in `systemctl status`, and as an error in the journal.

@@ -101,6 +101,7 @@ pub(super) async fn run(
     };
 
     let mut tasks = JoinSet::new();
+    tasks.spawn(service::keep_retrying());
     tasks.spawn(log_incomplete_join(node.clone()));
     let http = listeners.http();
     if let Some(http) = http {

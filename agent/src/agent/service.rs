@@ -1,16 +1,81 @@
 //! Notifies the service manager (systemd's `Type=notify`). Does nothing without one.
+//!
+//! Sending never blocks. While the manager's socket is full, the latest notification of each kind
+//! waits in a queue.
 
-use std::time::Duration;
+use std::collections::VecDeque;
+use std::io;
+use std::os::unix::net::UnixDatagram;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
+use rustix::io::Errno;
 use sd_notify::NotifyState;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::sync::Notify;
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
 /// systemd drops a notification of more than 4 KiB, and errors may quote long values.
 const MAX_STATUS_CHARS: usize = 1_000;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the exit waits for a manager that does not read.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Unsent notifications, oldest first.
+static QUEUE: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+static SOCKET_IS_FULL: Notify = Notify::const_new();
+
+fn queue() -> MutexGuard<'static, VecDeque<String>> {
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 fn notify(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "cannot notify the service manager");
+    let message: String = states.iter().map(|state| format!("{state}\n")).collect();
+    let kind = message.split('=').next();
+
+    let mut queue = queue();
+    queue.retain(|earlier| earlier.split('=').next() != kind);
+    queue.push_back(message);
+    send_queued(&mut queue);
+}
+
+fn send_queued(queue: &mut VecDeque<String>) {
+    let is_full = |error: &io::Error| {
+        matches!(Errno::from_io_error(error), Some(Errno::AGAIN | Errno::NOBUFS))
+    };
+    while let Some(message) = queue.front() {
+        match send(message) {
+            Ok(()) => {}
+            Err(error) if is_full(&error) => return SOCKET_IS_FULL.notify_one(),
+            Err(error) => tracing::warn!(%error, "cannot notify the service manager"),
+        }
+        queue.pop_front();
+    }
+}
+
+/// Unlike `sd_notify::notify`, this does not block.
+fn send(message: &str) -> io::Result<()> {
+    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.send_to(message.as_bytes(), path).map(drop)
+}
+
+/// Sends queued notifications once the manager reads again. Never returns.
+pub(super) async fn keep_retrying() {
+    loop {
+        SOCKET_IS_FULL.notified().await;
+        sleep(RETRY_INTERVAL).await;
+        send_queued(&mut queue());
+    }
+}
+
+/// Gives a busy manager a moment to take the last notifications before the exit. Blocks.
+pub(super) fn flush() {
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
+    let mut queue = queue();
+    while !queue.is_empty() && Instant::now() < deadline {
+        std::thread::sleep(RETRY_INTERVAL);
+        send_queued(&mut queue);
     }
 }
 

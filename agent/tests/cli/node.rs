@@ -1,6 +1,7 @@
 //! An agent, observed by another node in this process.
 
 use std::os::unix::net::UnixDatagram;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -110,13 +111,27 @@ impl Manager {
     }
 
     fn start(&self, args: &[&str]) -> Running {
+        Running::start(&mut self.command(args))
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
         let folder = self.folder.path();
         let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", "a"]);
         command.args(["--insecure", "--listen", "127.0.0.1:0"]).args(args);
         command.env("CHITCHAT_TRANSPORT", "udp");
         command.arg("--admin-socket").arg(folder.join("admin.sock"));
         command.env("NOTIFY_SOCKET", folder.join("notify")).env("WATCHDOG_USEC", "100000");
-        Running::start(&mut command)
+        command
+    }
+
+    /// Fills the socket's queue. A single sender might exhaust its own buffer first.
+    fn fill(&self) {
+        let send = || {
+            let sender = UnixDatagram::unbound().expect("a socket");
+            sender.set_nonblocking(true).expect("it is set");
+            sender.send_to(b"\n", self.folder.path().join("notify"))
+        };
+        while send().is_ok() {}
     }
 
     fn notification(&self) -> String {
@@ -157,6 +172,33 @@ fn the_service_manager_is_notified_of_the_nodes_state() {
 }
 
 #[test]
+fn a_service_manager_that_does_not_read_blocks_nothing_and_gets_the_latest_state_later() {
+    let manager = Manager::new();
+    manager.fill();
+    let mut agent = Running::start(manager.command(&[]).env_remove("WATCHDOG_USEC"));
+    agent.line();
+    for _ in 0..5 {
+        agent.signal("HUP");
+        agent.log_line("configuration reloaded");
+    }
+    let socket = manager.folder.path().join("admin.sock");
+    crate::process::run(chitchat(["members", "--socket"]).arg(socket)).success();
+
+    manager.expect(&["READY=1"]);
+
+    manager.fill();
+    agent.signal("TERM");
+    assert_eq!(agent.wait(), Some(0));
+    manager.socket.set_nonblocking(true).expect("it is set");
+    let unread = std::iter::from_fn(|| {
+        let mut buffer = [0; 100];
+        manager.socket.recv(&mut buffer).ok().map(|_| buffer)
+    });
+    let reloads = unread.filter(|message| message.starts_with(b"RELOADING")).count();
+    assert!(reloads <= 1, "outdated notifications do not accumulate");
+}
+
+#[test]
 fn the_status_names_a_failed_reload_until_one_succeeds() {
     let manager = Manager::new();
     let secret = crate::process::run(&mut chitchat(["secret"])).success();
@@ -189,8 +231,6 @@ fn the_status_and_the_doctor_report_the_same_health() {
     let _agent = manager.start(&["--ready-min-nodes=2"]);
 
     block_until("the status", || manager.status().starts_with(&format!("not ready: {PROBLEM}")));
-    // Unread notifications would eventually block the agent.
-    drop(manager.socket);
 
     let socket = manager.folder.path().join("admin.sock");
     let found = crate::doctor::findings(&["--socket", socket.to_str().expect("text")]);
