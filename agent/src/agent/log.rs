@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _, Write, stderr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use serde_json::json;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
@@ -63,6 +64,26 @@ impl Log {
 
     pub(super) fn level(&self) -> LogLevel {
         LogLevel(self.level.clone())
+    }
+}
+
+/// Writes an error while the log is not running, regardless of its level.
+pub(super) fn write_fatal(text: &str, format: LogFormat) {
+    let line = match format {
+        LogFormat::Text => format!("chitchat: {text}"),
+        LogFormat::Json => {
+            let mut timestamp = String::new();
+            // Writing to a string cannot fail.
+            let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+            json!({"timestamp": timestamp, "level": "ERROR", "message": text}).to_string()
+        }
+    };
+
+    if journal::is_connected() {
+        journal::write_error(&line);
+    } else {
+        // There is no other place to report an error.
+        let _ = writeln!(stderr(), "{line}");
     }
 }
 

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::config::{Config, Flags};
+use crate::config::{Config, Flags, LogFormat};
 use crate::exit::Failure;
 use crate::output::printable;
 use crate::runtime::block_on_with_node_thread;
@@ -57,34 +57,40 @@ const EXAMPLE: &str = r#"Example of a configuration file:
   role = "indexer""#;
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    let ended = load_and_run(args).map_err(report_to_systemd);
+    let ended = if args.check {
+        let checked = load(args).and_then(|config| check::run(&config, args.json));
+        checked.map_err(|failure| report(failure, LogFormat::Text))
+    } else {
+        load_and_run(args)
+    };
     service::flush();
     ended
 }
 
-/// Shows why the agent ends in `systemctl status`, and as an error in the journal.
-fn report_to_systemd(failure: Failure) -> Failure {
-    if !failure.has_message() {
-        return failure;
-    }
-    let text = printable(&failure.to_string());
-    service::status(&text);
-    if !journal::is_connected() {
-        return failure;
-    }
-    journal::write_error(&format!("chitchat: {text}"));
-    failure.without_message()
+fn load(args: &Args) -> Result<Config, Failure> {
+    Ok(Config::load(args.config.as_deref(), &args.flags)?)
 }
 
 fn load_and_run(args: &Args) -> Result<(), Failure> {
-    let load = || Config::load(args.config.as_deref(), &args.flags);
-    if args.check {
-        return check::run(&load()?, args.json);
-    }
-
-    block_on_with_node_thread(async |node_thread| {
+    let mut log_format = None;
+    let ended = block_on_with_node_thread(async |node_thread| {
         // An early SIGHUP would kill the process. The other signals should, while a file hangs.
         let hang_up = signal(SignalKind::hangup()).map_err(Failure::failed)?;
-        run::run(load()?, args, hang_up, node_thread).await
-    })
+        let config = load(args)?;
+        log_format = Some(config.log_format);
+        run::run(config, args, hang_up, node_thread).await
+    });
+
+    let salvage = || LogFormat::salvage(args.config.as_deref(), &args.flags);
+    ended.map_err(|failure| report(failure, log_format.unwrap_or_else(salvage)))
+}
+
+/// Shows why the agent exits, in `systemctl status` and as the last line of the log.
+fn report(failure: Failure, format: LogFormat) -> Failure {
+    if failure.has_message() {
+        let text = printable(&failure.to_string());
+        service::status(&text);
+        log::write_fatal(&text, format);
+    }
+    failure.without_message()
 }

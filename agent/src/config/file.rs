@@ -17,6 +17,9 @@ const LIMIT_MIB: u64 = 16;
 /// The shortest secret, which ends with `=` and so looks like the name of a setting.
 const SECRET_LEN: usize = 43;
 
+/// A pipe gives its text once, but a reload and `doctor` read the configuration again.
+static PIPED: OnceLock<String> = OnceLock::new();
+
 struct File<'a> {
     path: Arc<Path>,
     text: &'a str,
@@ -27,8 +30,6 @@ struct File<'a> {
 pub(super) fn read(path: &Path) -> Result<Values, ConfigError> {
     let path = &*super::paths::expand_home(path);
 
-    // A pipe gives its text once, but a reload and `doctor` read the configuration again.
-    static PIPED: OnceLock<String> = OnceLock::new();
     let is_pipe = path.metadata().is_ok_and(|file| file.file_type().is_fifo());
     let text = match PIPED.get() {
         Some(text) if is_pipe => text.clone(),
@@ -43,6 +44,14 @@ pub(super) fn read(path: &Path) -> Result<Values, ConfigError> {
     let mut values = Values::default();
     file.take_table("", root.get_ref(), &mut values)?;
     Ok(values)
+}
+
+/// Finds a top-level string in a file that may have errors elsewhere.
+pub(super) fn salvage(path: &Path, name: &str) -> Option<String> {
+    let path = super::paths::expand_home(path);
+    let text = if path.is_file() { read_text(&path).ok()? } else { PIPED.get()?.clone() };
+    let (root, _errors) = DeTable::parse_recoverable(&text);
+    root.get_ref().get(name)?.get_ref().as_str().map(str::to_owned)
 }
 
 /// Reads UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it.

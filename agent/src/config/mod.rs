@@ -79,6 +79,19 @@ pub(crate) enum LogFormat {
     Json,
 }
 
+impl LogFormat {
+    fn parse(text: &str) -> Result<LogFormat, String> {
+        choice(text, "format", &[("text", LogFormat::Text), ("json", LogFormat::Json)])
+    }
+
+    /// Finds the format in a configuration that could not be loaded.
+    pub(crate) fn salvage(file: Option<&Path>, flags: &Flags) -> LogFormat {
+        let in_flags = flags.0.given("log_format").last().map(|given| given.text.clone());
+        let text = in_flags.or_else(|| file::salvage(file.or(default_file())?, "log_format"));
+        text.and_then(|text| LogFormat::parse(&text).ok()).unwrap_or(LogFormat::Text)
+    }
+}
+
 /// What SIGTERM does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnSigterm {
@@ -162,11 +175,7 @@ impl Config {
             })?
             .unwrap_or(OnSigterm::Leave);
         let log = values.single("log", log_filter)?.unwrap_or_default();
-        let log_format = values
-            .single("log_format", |text| {
-                choice(text, "format", &[("text", LogFormat::Text), ("json", LogFormat::Json)])
-            })?
-            .unwrap_or(LogFormat::Text);
+        let log_format = values.single("log_format", LogFormat::parse)?.unwrap_or(LogFormat::Text);
 
         // An invalid key or limit is reported before an invalid transport.
         let transport = transport(&values);

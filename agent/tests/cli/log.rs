@@ -8,6 +8,8 @@ use chitchat_test_support::wait::block_until;
 use serde_json::Value;
 
 use crate::agent::{Agent, command, silent_address};
+use crate::config::Folder;
+use crate::process::run;
 
 /// An agent that has written more lines than its pipe and its queue hold.
 fn with_stalled_log() -> Agent {
@@ -76,5 +78,26 @@ fn lines_in_the_journal_have_their_priority() {
         assert_eq!(priority("CHITCHAT_SEEDZ"), ["<4>"], "{log}");
         assert_eq!(priority("state directory"), ["<3>"], "{log}");
         assert_eq!(priority("/dev/null: not a directory"), ["<3>"], "{log}");
+    }
+}
+
+#[test]
+fn a_fatal_error_has_the_format_of_the_log_even_if_the_configuration_is_invalid() {
+    for (settings, flag, code, cause) in [
+        ("log_format = 'json'\nstate_dir = '/dev/null'", "--log=off", 1, "state directory"),
+        ("log_format = 'json'", "--fanout=many", 2, "\"many\""),
+        ("fanoutt = 1\nlog_format = 'json'", "--log=off", 2, "fanoutt"),
+        ("node = a\nlog_format = 'json'", "--log=off", 2, "invalid TOML"),
+        ("node = a\nlog_format = 'text'", "--log-format=json", 2, "invalid TOML"),
+    ] {
+        let folder = Folder::with(settings);
+        let mut agent = command(folder.0.path(), "a");
+        let ended = run(agent.args([flag, "--config"]).arg(folder.file()));
+
+        let line: Value = serde_json::from_str(&ended.err).expect(&ended.err);
+        assert!(line["message"].as_str().expect("a message").contains(cause), "{line}");
+        assert!(line["level"] == "ERROR" && line["timestamp"].is_string(), "{line}");
+        assert_eq!(ended.code, Some(code));
+        assert!(run(agent.arg("--check")).failure(code).contains(cause));
     }
 }
