@@ -12,6 +12,7 @@ use clap::Args;
 use http_body_util::Full;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use rustix::process::Pid;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -148,17 +149,23 @@ impl Target {
         Ok(addrs.collect())
     }
 
-    /// `addrs` come from [`resolve`](Self::resolve).
-    pub(super) async fn connect(&self, addrs: &[SocketAddr]) -> Result<Connection, Failure> {
+    /// `addrs` come from [`resolve`](Self::resolve). Also returns the server's process, if it is
+    /// visible to this one.
+    pub(super) async fn connect(
+        &self,
+        addrs: &[SocketAddr],
+    ) -> Result<(Connection, Option<Pid>), Failure> {
         let unreachable = |error: io::Error| self.unreachable(&error);
-        match &self.url {
-            Some(_) => self.begin(TcpStream::connect(addrs).await.map_err(unreachable)?).await,
-            None => {
-                let path = self.path();
-                claim_socket_folder(&path).map_err(unreachable)?;
-                self.begin(UnixStream::connect(path).await.map_err(unreachable)?).await
-            }
+        if self.is_http() {
+            let stream = TcpStream::connect(addrs).await.map_err(unreachable)?;
+            return Ok((self.begin(stream).await?, None));
         }
+
+        let path = self.path();
+        claim_socket_folder(&path).map_err(unreachable)?;
+        let stream = UnixStream::connect(path).await.map_err(unreachable)?;
+        let server = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
+        Ok((self.begin(stream).await?, server))
     }
 
     async fn begin(

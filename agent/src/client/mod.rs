@@ -10,6 +10,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Frame, Incoming};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use rustix::process::Pid;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::{sleep, timeout};
 
@@ -69,8 +70,20 @@ impl Client {
         path: &str,
         body: String,
     ) -> Result<T, Failure> {
+        Ok(self.request_with_pid(method, path, body).await?.0)
+    }
+
+    /// Also returns the process that has responded, if it is visible to this one.
+    pub(crate) async fn request_with_pid<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+    ) -> Result<(T, Option<Pid>), Failure> {
         let response = self.send(method.clone(), path, body, PATIENCE).await?;
-        self.parse(response).await.map_err(|failure| unanswered(&method, failure))
+        let server = response.extensions().get().copied();
+        let parsed = self.parse(response).await.map_err(|failure| unanswered(&method, failure))?;
+        Ok((parsed, server))
     }
 
     /// A request for which the node resolves names. That takes as long as its system's resolver
@@ -140,13 +153,16 @@ impl Client {
         // Resolve outside the timeout, because a slow name server says nothing about the node.
         let addrs = self.target.resolve().await?;
         let connection = timeout(PATIENCE, self.target.connect(&addrs)).await;
-        let mut connection = connection.map_err(|_| self.target.silent())??;
+        let (mut connection, server) = connection.map_err(|_| self.target.silent())??;
 
         let response = match timeout(response_timeout, connection.send_request(request)).await {
             Ok(response) => response.map_err(|error| self.target.broken(&error)),
             Err(_) => Err(self.target.silent()),
         };
-        let response = response.map_err(|failure| unanswered(&method, failure))?;
+        let mut response = response.map_err(|failure| unanswered(&method, failure))?;
+        if let Some(server) = server {
+            response.extensions_mut().insert(server);
+        }
 
         if response.status().is_success() {
             return Ok(response);

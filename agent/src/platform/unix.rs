@@ -5,8 +5,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Resource, Signal, getrlimit, kill_process, setrlimit, test_kill_process,
+};
 use tempfile::TempDir;
 use tokio::process;
 use tokio::signal::unix::{SignalKind, signal};
@@ -72,6 +76,25 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
             _ = hang_up.recv() => {}
         }
     })
+}
+
+/// Waits until a process that is no child of this one has exited.
+pub(crate) async fn process_exit(pid: Pid) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+    // Polling would also wait until its parent has reaped it.
+    #[cfg(target_os = "linux")]
+    #[allow(deprecated, reason = "it is sound for an `OwnedFd`, and its successor is unsafe")]
+    if let Ok(process) = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())
+        && let Ok(process) = tokio::io::unix::AsyncFd::new(process)
+    {
+        let _ = process.readable().await;
+        return;
+    }
+
+    while test_kill_process(pid) != Err(Errno::SRCH) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Raises the soft limit to `wanted`, as far as the hard limit allows.

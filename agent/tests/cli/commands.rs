@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use chitchat_test_support::process::output;
 use chitchat_test_support::wait::{accept, block_until};
@@ -237,6 +238,25 @@ fn the_agent_exits_when_its_node_has_left() {
     assert_eq!(agent.run(&["leave", "--json"]).json(), json!({"confirmed": 0, "needed": 0}));
     assert_eq!(agent.process.wait(), Some(0));
     assert!(!agent.socket().exists());
+}
+
+#[test]
+fn another_agent_can_start_as_soon_as_leave_has_returned() {
+    let state = crate::short_folder();
+    let agent = crate::state::start(state.path(), &[]);
+    // An unfinished request delays the exit.
+    let mut client = UnixStream::connect(agent.socket()).expect("a connection");
+    client.write_all(b"PUT /v1/keys/k HTTP/1.0\r\ncontent-length: 1\r\n\r\n").expect("sent");
+
+    let mut leave = Running::start(chitchat(["leave", "--socket"]).arg(agent.socket()));
+    leave.line();
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(500));
+        drop(client);
+    });
+    assert_eq!(leave.wait(), Some(0));
+
+    crate::state::start(state.path(), &[]);
 }
 
 #[test]
