@@ -170,7 +170,8 @@ async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
     let listen = |signal: Signal| {
         unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream))
     };
-    let signals = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2];
+    let signals =
+        [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::WINCH];
     let mut streams = signals.into_iter().map(listen).collect::<io::Result<Vec<_>>>()?;
     let mut child_exits = unix::signal(SignalKind::child())?;
     let mut child = command.spawn()?;

@@ -60,14 +60,14 @@ fn inherited_children_are_reaped() {
 #[test]
 fn signals_reach_the_command() {
     let agent = Agent::start("a", &[]);
-    let script = "trap 'echo usr1' USR1; trap 'echo hup' HUP; trap 'exit 7' TERM; echo started; \
-                  while kill -0 $PPID; do sleep 0.05; done";
+    let script = "trap 'echo usr1' USR1; trap 'echo hup' HUP; trap 'echo winch' WINCH; \
+                  trap 'exit 7' TERM; echo started; while kill -0 $PPID; do sleep 0.05; done";
     let mut hold = Running::start(&mut hold(&agent, "1h", script));
     hold.line();
     // Under `nohup`, every child of the tests ignores SIGHUP, and a shell cannot trap it.
     let hangs_up = output(Command::new("sh").args(["-c", "kill -HUP $$"])).unwrap();
-    let signals = [("USR1", "usr1\n"), ("HUP", "hup\n")];
-    for (signal, line) in signals.into_iter().take(if hangs_up.status.success() { 1 } else { 2 }) {
+    let signals = [("USR1", "usr1\n"), ("WINCH", "winch\n"), ("HUP", "hup\n")];
+    for (signal, line) in signals.into_iter().take(if hangs_up.status.success() { 2 } else { 3 }) {
         hold.signal(signal);
         assert_eq!(hold.line(), line);
     }
