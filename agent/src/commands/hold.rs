@@ -1,9 +1,11 @@
 //! `chitchat hold`: a key that ends with its service.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, wait};
 use tokio::process::Child;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::child;
@@ -56,6 +59,12 @@ pub(crate) struct HoldArgs {
     /// Time to live of the key after each renewal; at least 1s.
     #[arg(long, value_name = "TIME", value_parser = time_to_live, default_value = "10s")]
     ttl: Duration,
+    /// On a signal to stop, delete the key first, and forward the signal after this time.
+    ///
+    /// This lets clients move away before the command closes its port. It applies to TERM, INT and
+    /// QUIT, and without a terminal to WINCH. A second such signal is forwarded immediately.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    drain: Option<Duration>,
     #[command(flatten)]
     target: Target,
 }
@@ -90,15 +99,11 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
 
     let (stop, stopped) = oneshot::channel::<()>();
     let renewals = tokio::spawn(lease.keep(stopped));
-    let ended = run(child::command(program, arguments)).await;
+    let mut key = HeldKey { name: &args.key, stop: Some(stop), renewals: Some(renewals) };
 
-    drop(stop);
-    if !matches!(timeout(MAX_CLEAN_UP, renewals).await, Ok(Ok(Ok(())))) {
-        output::notice(&format!(
-            "warning: cannot delete the key {:?}; it will expire after its time to live",
-            args.key
-        ));
-    }
+    let drain = args.drain.map(|time| key.drain(time));
+    let ended = run(child::command(program, arguments), drain).await;
+    key.release().await;
 
     // Use the same exit codes as a shell.
     let status = ended.map_err(|error| {
@@ -108,6 +113,35 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     match status.code().or(status.signal().map(|signal| 128 + signal)) {
         Some(0) => Ok(()),
         code => Err(Failure::new(code.and_then(|it| it.try_into().ok()).unwrap_or(u8::MAX), "")),
+    }
+}
+
+/// Controls the task that renews and finally deletes the key.
+struct HeldKey<'a> {
+    name: &'a str,
+    stop: Option<oneshot::Sender<()>>,
+    renewals: Option<JoinHandle<Result<(), Failure>>>,
+}
+
+impl HeldKey<'_> {
+    /// Deletes the key, unless an earlier call has. Cancel-safe.
+    async fn release(&mut self) {
+        drop(self.stop.take());
+        let Some(renewals) = &mut self.renewals else { return };
+        let deleted = timeout(MAX_CLEAN_UP, renewals).await;
+        self.renewals = None;
+
+        if !matches!(deleted, Ok(Ok(Ok(())))) {
+            output::notice(&format!(
+                "warning: cannot delete the key {:?}; it will expire after its time to live",
+                self.name
+            ));
+        }
+    }
+
+    async fn drain(&mut self, time: Duration) {
+        self.release().await;
+        sleep(time).await;
     }
 }
 
@@ -165,8 +199,12 @@ impl Lease {
     }
 }
 
-/// Runs the command to its end, and passes signals on to it.
-async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
+/// Runs the command to its end, and passes signals on to it. The first signal to stop starts
+/// `drain`, and is delayed until that completes.
+async fn run(
+    mut command: tokio::process::Command,
+    drain: Option<impl Future<Output = ()>>,
+) -> io::Result<ExitStatus> {
     let listen = |signal: Signal| {
         unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream))
     };
@@ -177,6 +215,14 @@ async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
     let mut child = command.spawn()?;
     // Only now, so that a command under `nohup` inherits that it is ignored.
     streams.extend(listen(Signal::HUP).ok());
+
+    let mut may_drain = drain.is_some();
+    let mut delayed = None;
+    let mut drained = pin!(async {
+        if let Some(drain) = drain {
+            drain.await;
+        }
+    });
     loop {
         if let Some(status) = reap(&child) {
             return Ok(status);
@@ -188,8 +234,25 @@ async fn run(mut command: tokio::process::Command) -> io::Result<ExitStatus> {
             found.map_or(Poll::Pending, Poll::Ready)
         });
         tokio::select! {
+            // A second signal must not cancel the drain before it has started.
+            biased;
             status = child.wait() => return status,
-            signal = received => pass_on(signal, &child),
+            () = &mut drained, if delayed.is_some() => {
+                if let Some(signal) = delayed.take() {
+                    pass_on(signal, &child);
+                }
+            }
+            signal = received => {
+                if !asks_to_stop(signal) {
+                    pass_on(signal, &child);
+                } else if may_drain {
+                    may_drain = false;
+                    delayed = Some(signal);
+                } else {
+                    delayed = None;
+                    pass_on(signal, &child);
+                }
+            }
             _ = child_exits.recv() => {}
         }
     }
@@ -208,6 +271,12 @@ fn reap(command: &Child) -> Option<ExitStatus> {
 
 fn pid_of(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.try_into().ok()?)
+}
+
+/// Apache stops on SIGWINCH, but a terminal also sends that whenever it is resized.
+fn asks_to_stop(signal: Signal) -> bool {
+    [Signal::TERM, Signal::INT, Signal::QUIT].contains(&signal)
+        || (signal == Signal::WINCH && File::open("/dev/tty").is_err())
 }
 
 fn pass_on(signal: Signal, child: &Child) {

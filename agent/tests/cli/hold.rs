@@ -75,6 +75,63 @@ fn signals_reach_the_command() {
     assert_eq!((hold.wait(), agent.keys_of("a")), (Some(7), json!({})));
 }
 
+/// Runs a script with these traps under `--drain`. In them, `$0` is the `chitchat` command.
+fn start_with_drain(agent: &Agent, time: &str, traps: &str) -> Running {
+    let script = format!("{traps}; echo started; while kill -0 $PPID; do sleep 0.05; done");
+    let mut command = chitchat(["hold", "web", "up", "--ttl=1h", "--drain", time, "--"]);
+    command.args(["sh", "-c", &script, env!("CARGO_BIN_EXE_chitchat")]);
+    let mut hold = Running::start(command.env("CHITCHAT_ADMIN_SOCKET", agent.socket()));
+    hold.line();
+    hold
+}
+
+#[test]
+fn only_a_drain_deletes_the_key_before_the_command_gets_the_signal() {
+    let agent = Agent::start("a", &[]);
+    let mut draining = start_with_drain(&agent, "0s", r#"trap '"$0" get web; exit $?' TERM"#);
+    draining.signal("TERM");
+    assert_eq!(draining.wait(), Some(4), "no such key");
+
+    let script = "trap 'echo term' TERM; echo started; while kill -0 $PPID; do sleep 0.05; done";
+    let mut lease = Running::start(&mut hold(&agent, "1h", script));
+    lease.line();
+    lease.signal("TERM");
+    lease.line();
+    assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+}
+
+#[test]
+fn a_drain_delays_only_the_first_signal_to_stop_and_not_the_exit_of_the_command() {
+    let agent = Agent::start("a", &[]);
+    let traps = "trap 'echo usr1' USR1; trap 'exit 7' TERM; trap 'exit 8' USR2";
+    for (first, last, code) in [("TERM", "TERM", 7), ("INT", "TERM", 7), ("QUIT", "USR2", 8)] {
+        let mut hold = start_with_drain(&agent, "1h", traps);
+        hold.signal("USR1");
+        assert_eq!(hold.line(), "usr1\n");
+        assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+
+        hold.signal(first);
+        until_held(&agent, "a", false);
+        hold.signal("USR1");
+        assert_eq!(hold.line(), "usr1\n");
+
+        hold.signal(last);
+        assert_eq!(hold.wait(), Some(code));
+    }
+}
+
+#[test]
+fn a_drain_stops_the_command_even_without_an_agent() {
+    let agent = Agent::start("a", &[]);
+    let mut hold = start_with_drain(&agent, "1ms", "trap 'exit 7' TERM");
+    drop(agent);
+
+    hold.signal("TERM");
+
+    hold.log_line("cannot delete the key");
+    assert_eq!(hold.wait(), Some(7));
+}
+
 #[test]
 fn the_key_returns_after_a_restart_of_the_agent_and_expires_when_hold_is_killed() {
     let agent = Agent::start("a", &[]);

@@ -1,4 +1,4 @@
-//! `chitchat watch --exec` on a terminal, which util-linux's `script` provides.
+//! `chitchat watch --exec` and `hold` on a terminal, which util-linux's `script` provides.
 
 use std::io::{PipeWriter, Write as _};
 use std::process::Command;
@@ -103,4 +103,23 @@ fn get_escapes_control_characters_on_a_terminal() {
     let get = r#""$PROGRAM" get k --socket "$SOCKET""#;
     let Some(mut session) = Session::start(&agent, get) else { return };
     session.expect_line(r"\u{1b}[2J");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn sigwinch_starts_a_drain_only_without_a_terminal() {
+    const HOLD: &str = r#""$PROGRAM" hold --socket "$SOCKET" web up --ttl 1h --drain 0s -- sh -c '
+        report() { "$PROGRAM" get --socket "$SOCKET" web 2>/dev/null || echo deleted; exit; }
+        trap report WINCH
+        kill -WINCH $PPID
+        while kill -0 $PPID; do sleep 0.05; done'"#;
+
+    let agent = Agent::start("a", &[]);
+    for (wrapper, expected) in [("", "up"), ("setsid --wait", "deleted")] {
+        let Some(mut session) = Session::start(&agent, &format!("{wrapper} {HOLD}")) else {
+            return;
+        };
+        session.expect_line(expected);
+        session.screen.wait();
+    }
 }
