@@ -31,6 +31,7 @@ mod process;
 mod readiness_peers;
 mod reload;
 mod remember;
+mod retry;
 mod secret;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod slow_lookups;

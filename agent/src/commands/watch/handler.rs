@@ -32,6 +32,8 @@ pub(super) struct Handler<'a> {
     program: &'a str,
     arguments: &'a [String],
     timeout: Duration,
+    /// Ends the notice about a failed run.
+    retry_hint: &'static str,
     has_run: bool,
     /// Why the last attempt to start it has failed.
     start_error: Option<String>,
@@ -55,16 +57,26 @@ impl<'a> Handler<'a> {
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         let timeout = args.exec_timeout;
-        Some(Handler { program, arguments, timeout, has_run: false, start_error: None, run: None })
+        let could_retry = !args.retry && args.topic.is_none();
+        let retry_hint = if could_retry { "; use --retry so that no change is lost" } else { "" };
+        Some(Handler {
+            program,
+            arguments,
+            timeout,
+            retry_hint,
+            has_run: false,
+            start_error: None,
+            run: None,
+        })
     }
 
-    /// Runs the command once, and waits for as long as it cannot be started.
-    pub(super) async fn handle(&mut self, input: &str) -> Result<(), Failure> {
+    /// Runs the command once, and waits for as long as it cannot be started. Returns whether it has
+    /// succeeded.
+    pub(super) async fn handle(&mut self, input: &str) -> Result<bool, Failure> {
         while !self.start()? {
             sleep(RETRY_INTERVAL).await;
         }
-        self.finish(input).await;
-        Ok(())
+        Ok(self.finish(input).await)
     }
 
     /// False if the caller should try again later, for example because the file is being replaced.
@@ -105,10 +117,12 @@ impl<'a> Handler<'a> {
         }
     }
 
-    /// Passes the input to the run that has started, and waits for its end. Reports a failure.
-    pub(super) async fn finish(&mut self, input: &str) {
-        let Some(Run { child, group, terminal, .. }) = &mut self.run else { return };
+    /// Passes the input to the run that has started, and waits for its end. Reports a failure, and
+    /// returns whether the run has succeeded.
+    pub(super) async fn finish(&mut self, input: &str) -> bool {
+        let Some(Run { child, group, terminal, .. }) = &mut self.run else { return false };
         let terminal = terminal.as_ref();
+        let hint = self.retry_hint;
         let program = self.program;
 
         let run = async {
@@ -116,16 +130,18 @@ impl<'a> Handler<'a> {
                 // The command may exit without reading everything.
                 let _ = pipe.write_all(input.as_bytes()).await;
             }
-            match child.wait().await {
+            let exit = child.wait().await;
+            match &exit {
                 Ok(status) if status.success() => {}
                 // The signal is about to end `watch`, which must not begin another run.
-                Ok(status) if terminal.is_some_and(|tty| tty.pass_on_interrupt(status)) => {
+                Ok(status) if terminal.is_some_and(|tty| tty.pass_on_interrupt(*status)) => {
                     pending().await
                 }
-                Ok(status) => output::notice(&format!("{program:?} failed: {status}")),
+                Ok(status) => output::notice(&format!("{program:?} failed: {status}{hint}")),
                 Err(error) => output::notice(&format!("cannot wait for {program:?}: {error}")),
             }
             wait_for_group(child, *group).await;
+            exit.is_ok_and(|status| status.success())
         };
 
         let lend_terminal = async {
@@ -135,18 +151,19 @@ impl<'a> Handler<'a> {
             }
         };
 
-        let has_timed_out = tokio::select! {
-            ended = timeout(self.timeout, run) => ended.is_err(),
+        let ended = tokio::select! {
+            ended = timeout(self.timeout, run) => ended,
             never = lend_terminal => match never {},
         };
-        if has_timed_out {
+        if ended.is_err() {
             let limit = humantime::format_duration(self.timeout);
             output::notice(&format!(
-                "killed {program:?} after {limit}; raise --exec-timeout if it needs longer"
+                "killed {program:?} after {limit}; raise --exec-timeout if it needs longer{hint}"
             ));
             self.stop().await;
         }
         self.run = None;
+        ended.unwrap_or(false)
     }
 
     /// Ends the current run, if any.

@@ -1,6 +1,7 @@
 //! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
 mod backlog;
+mod backoff;
 mod batches;
 mod events;
 mod handled;
@@ -16,6 +17,7 @@ use chitchat_admin::api::NodeCondition;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
+use self::backoff::Backoff;
 use self::batches::Batches;
 use self::events::Events;
 use self::handler::Handler;
@@ -61,6 +63,12 @@ pub(crate) struct WatchArgs {
     /// Send SIGTERM to the command and its child processes after this time, and SIGKILL 5s later.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     exec_timeout: Duration,
+    /// If the command fails or times out, run it again with the whole current state.
+    ///
+    /// The pause doubles from 1s to at most 30s, until a run succeeds. Not available with --topic,
+    /// which handles each broadcast at most once.
+    #[arg(long, requires = "exec", conflicts_with = "topic")]
+    retry: bool,
     /// Do not wait for the node to catch up. The initial state may be missing live members.
     #[arg(long)]
     no_wait: bool,
@@ -106,6 +114,13 @@ fn report_misplaced_flags(exec: &[String]) {
     }
 }
 
+/// Why a stream of changes is no longer read.
+enum Interruption {
+    NodeIsGone(Failure),
+    /// The command has failed, and needs a new snapshot after this pause.
+    Retry(Duration),
+}
+
 async fn follow_keys(
     args: &WatchArgs,
     mut handler: Option<&mut Handler<'_>>,
@@ -128,20 +143,33 @@ async fn follow_keys(
 
     // If the first attempt fails, the command ends. After that, it reconnects.
     let (mut lines, mut marks_batches) = connect().await?;
+    let mut backoff = args.retry.then(Backoff::default);
     loop {
         let events = Events::new(lines, args.skip_renewals);
         let follow = async {
             match &mut handler {
-                Some(handler) => run(handler, events, marks_batches).await,
-                None => print(events).await,
+                Some(handler) => run(handler, events, marks_batches, &mut backoff).await,
+                None => print(events).await.map(Interruption::NodeIsGone),
             }
         };
-        let gone = tokio::select! {
-            gone = follow => gone?,
+        let interruption = tokio::select! {
+            interruption = follow => interruption?,
             never = explain_wait(&client), if !args.no_wait => match never {},
         };
 
-        (lines, marks_batches) = reconnect(&connect, &gone).await;
+        // The stream is closed by now, so no changes accumulate during a pause.
+        let connected = match interruption {
+            Interruption::NodeIsGone(gone) => Err(gone),
+            Interruption::Retry(pause) => {
+                output::notice(&format!("retrying with the whole state in {pause:?}"));
+                sleep(pause).await;
+                connect().await
+            }
+        };
+        (lines, marks_batches) = match connected {
+            Ok(stream) => stream,
+            Err(gone) => reconnect(&connect, &gone).await,
+        };
     }
 }
 
@@ -188,14 +216,15 @@ async fn print(mut events: Events<'_>) -> Result<Failure, Failure> {
     }
 }
 
-/// Runs the command for events until the node is gone, and returns the reason.
+/// Runs the command for events until the node is gone or, with a `backoff`, until a run fails.
 ///
 /// Reads nothing while the command runs, so the node skips intermediate changes.
 async fn run(
     handler: &mut Handler<'_>,
     mut events: Events<'_>,
     marks_batches: bool,
-) -> Result<Failure, Failure> {
+    backoff: &mut Option<Backoff>,
+) -> Result<Interruption, Failure> {
     let mut batches = Batches::new(async || events.next().await, marks_batches);
     let mut last_run = Duration::ZERO;
     loop {
@@ -203,11 +232,16 @@ async fn run(
         let collected = batches.collect(&mut input, last_run).await;
         if !input.is_empty() {
             let start = Instant::now();
-            handler.handle(&input).await?;
+            let has_succeeded = handler.handle(&input).await?;
             last_run = start.elapsed();
+
+            let pause = backoff.as_mut().and_then(|backoff| backoff.record(has_succeeded));
+            if let Some(pause) = pause {
+                return Ok(Interruption::Retry(pause));
+            }
         }
         if let Err(gone) = collected {
-            return Ok(gone);
+            return Ok(Interruption::NodeIsGone(gone));
         }
     }
 }

@@ -1,0 +1,77 @@
+//! What `chitchat watch --exec` does after its command has failed.
+
+use serde_json::{Value, json};
+
+use crate::agent::Agent;
+use crate::process::{Running, chitchat, run};
+
+fn watch(agent: &Agent, flags: &[&str], script: &str) -> Running {
+    let mut command = chitchat(["watch", "--skip-renewals", "--socket"]);
+    Running::start(command.arg(agent.socket()).args(flags).args(["--exec", "sh", "-c", script]))
+}
+
+/// Reads the snapshot of a single node, and returns that node.
+#[track_caller]
+fn snapshot(watcher: &mut Running) -> Value {
+    let [start, node, end] = [(); 3].map(|()| watcher.json_line());
+    assert_eq!([&start["type"], &end["type"]], ["snapshot", "snapshot_end"]);
+    node
+}
+
+#[test]
+fn a_failed_run_is_followed_by_the_whole_state_and_then_by_changes_again() {
+    let agent = Agent::start("a", &["--key=old=1", "--key=kept=1"]);
+    let mut watcher = watch(&agent, &["--retry"], "grep -v key_deleted");
+    snapshot(&mut watcher);
+
+    agent.run(&["delete", "old"]).success();
+    assert_eq!(snapshot(&mut watcher)["keys"], json!({"kept": "1"}));
+
+    agent.run(&["set", "new=1"]).success();
+    assert_eq!(watcher.json_line()["type"], "key_set");
+}
+
+#[test]
+fn a_command_that_always_times_out_gets_growing_pauses_which_a_signal_ends() {
+    let agent = Agent::start("a", &[]);
+    let mut watcher = watch(&agent, &["--retry", "--exec-timeout=10ms"], "exec sleep 60");
+
+    for pause in ["in 1s", "in 2s"] {
+        assert!(watcher.log_line("retrying").contains(pause));
+    }
+
+    watcher.signal("TERM");
+    assert_eq!(watcher.wait(), None, "it ends by the signal");
+}
+
+#[test]
+fn a_retry_waits_for_an_agent_that_has_stopped() {
+    let mut agent = Agent::start("a", &[]);
+    let mut watcher = watch(&agent, &["--retry"], "cat; false");
+    snapshot(&mut watcher);
+
+    agent.process.kill();
+    watcher.log_line("waiting for it to return");
+    let _agent = agent.crash_and_restart("b");
+
+    while snapshot(&mut watcher)["node_id"] != "b" {}
+}
+
+#[test]
+fn without_the_flag_a_failure_only_suggests_it() {
+    let agent = Agent::start("a", &[]);
+    let mut watcher = watch(&agent, &[], "cat; false");
+    snapshot(&mut watcher);
+    assert!(watcher.log_line("\"sh\" failed").contains("--retry"));
+
+    agent.run(&["set", "new=1"]).success();
+    assert_eq!(watcher.json_line()["type"], "key_set");
+}
+
+#[test]
+fn the_flag_needs_a_command_and_excludes_broadcasts() {
+    for (args, cause) in [(&[][..], "--exec"), (&["--topic=t", "--exec", "true"], "--topic")] {
+        let error = run(chitchat(["watch", "--socket=/dev/null", "--retry"]).args(args)).failure(2);
+        assert!(error.contains(cause), "{error}");
+    }
+}
