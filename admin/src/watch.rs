@@ -136,7 +136,7 @@ struct Watcher {
 
 impl Watcher {
     async fn run(&self) -> Result<(), Gone> {
-        while self.waits && !self.view.checkup.has_caught_up() {
+        while self.waits && !self.view.checkup.update_caught_up() {
             if let Ok(Err(_)) = timeout(CHECK_INTERVAL, self.view.node.synced()).await {
                 return Err(Gone);
             }

@@ -1,0 +1,90 @@
+//! What a verdict is based on. Each fact is read once, so the findings agree with each other.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use chitchat::transport::TransportStats;
+use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
+
+use super::Checkup;
+use crate::rejections::Cause;
+
+/// If no seed responds for this long, the node counts as the first member.
+pub(super) const ALONE_AFTER: Duration = Duration::from_secs(10);
+/// Replies are overdue after this many gossip intervals, but not before [`ALONE_AFTER`]. The node
+/// sends a request in each, and its peers have marked it dead after about six.
+const OVERDUE_AFTER: u32 = 20;
+
+/// When any peer has last replied to this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LastReply {
+    Never,
+    Recent,
+    Overdue,
+}
+
+impl LastReply {
+    fn of(stats: &Stats, gossip_interval: Duration) -> LastReply {
+        let limit = gossip_interval.saturating_mul(OVERDUE_AFTER).max(ALONE_AFTER);
+        match stats.ipv4.iter().chain(&stats.ipv6).filter_map(|family| family.since_reply).min() {
+            None => LastReply::Never,
+            Some(since_reply) if since_reply <= limit => LastReply::Recent,
+            Some(_) => LastReply::Overdue,
+        }
+    }
+}
+
+pub(super) struct Facts<'a> {
+    pub(super) close_reason: Option<CloseReason>,
+    pub(super) has_joined: bool,
+    pub(super) caught_up: bool,
+    pub(super) snapshot: Arc<ClusterStateSnapshot>,
+    pub(super) lists_live_peer: bool,
+    pub(super) last_reply: LastReply,
+    /// The other members, including those whose state has not arrived. It is left empty while the
+    /// node works normally, because every write needs a verdict, and this can take milliseconds.
+    pub(super) members: BTreeMap<NodeId, NodeHealth>,
+    pub(super) rejections: Vec<(Cause, String)>,
+    pub(super) busy_seed: Option<SocketAddr>,
+    /// The time since the start, without pauses of this process: those have no gossip rounds.
+    pub(super) time_awake: Duration,
+    pub(super) has_expired: bool,
+    pub(super) local_addrs: &'a [SocketAddr],
+    pub(super) transport: TransportStats,
+}
+
+impl Facts<'_> {
+    pub(super) fn gather(checkup: &Checkup) -> Facts<'_> {
+        let node = &checkup.node;
+        let caught_up = checkup.update_caught_up();
+        let snapshot = node.snapshot();
+        let stats = node.stats();
+        let interval = node.gossip_interval();
+
+        let lists_live_peer = snapshot.live_nodes().nth(1).is_some();
+        let last_reply = LastReply::of(&stats, interval);
+        let works_normally = caught_up && lists_live_peer && last_reply != LastReply::Overdue;
+        let members =
+            if works_normally { BTreeMap::new() } else { node.health().unwrap_or_default() };
+
+        let rounds = u32::try_from(stats.protocol.rounds).unwrap_or(u32::MAX);
+        let expires_at = stats.transport.credentials_expire_at;
+        Facts {
+            close_reason: node.close_reason(),
+            has_joined: checkup.join_report().is_some(),
+            caught_up,
+            snapshot,
+            lists_live_peer,
+            last_reply,
+            members,
+            rejections: checkup.rejections.recent(),
+            busy_seed: checkup.rejections.busy_seed(),
+            time_awake: checkup.since.elapsed().min(interval.saturating_mul(rounds)),
+            has_expired: expires_at.is_some_and(|at| at < SystemTime::now()),
+            local_addrs: node.local_addrs(),
+            transport: stats.transport,
+        }
+    }
+}
