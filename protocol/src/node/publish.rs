@@ -21,7 +21,7 @@ use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 use crate::time::Timestamp;
-use crate::tuning::MAX_RENEWAL_WAIT;
+use crate::tuning::{INITIAL_ROUND_TRIP, RECONNECT_ROUND_TRIPS, max_renewal_wait};
 
 /// Returns the protocol's own entries, with which the log of each incarnation starts.
 pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {
@@ -154,9 +154,12 @@ impl Node {
             return;
         }
 
-        let wait = pause.min(MAX_RENEWAL_WAIT.of(self.config.gossip_interval));
+        let wait = pause.min(max_renewal_wait(self.config.gossip_interval));
+        let round_trips = if self.link.max_peers.is_some() { RECONNECT_ROUND_TRIPS } else { 0 };
         for (_, member) in self.members.iter_mut() {
-            member.await_renewals(self.now - pause..self.now + wait);
+            let distance = member.contact.round_trip.distance().unwrap_or(INITIAL_ROUND_TRIP);
+            let reconnect = distance * round_trips;
+            member.await_renewals(self.now - pause..self.now + wait + reconnect);
         }
     }
 

@@ -133,6 +133,56 @@ fn renewed_leases_outlast_a_series_of_pauses_but_that_of_a_crashed_owner_does_no
 }
 
 #[test]
+fn renewed_leases_outlast_a_second_stall_before_the_first_reply() {
+    for_each_seed(seeds_to_run(10), async |seed| {
+        // A brief hiccup does not count as that stall.
+        for stalls in [&[2_000][..], &[1_300], &[300, 8_000]] {
+            let cluster = with_services(builder(seed), TTL, 20).await;
+            let faults = async |cluster: &mut Cluster| {
+                cluster.isolate(READER);
+                pause(cluster, PAUSE, 350 * MS).await;
+                for stall in stalls {
+                    pause(cluster, *stall * MS, 10 * MS).await;
+                }
+                cluster.heal();
+            };
+            assert_eq!(lapses(cluster, faults).await, [""; 0], "stalls of {stalls:?} ms");
+        }
+    });
+}
+
+#[test]
+fn a_short_gossip_interval_leaves_time_for_a_new_connection() {
+    for_each_seed(seeds_to_run(10), async |seed| {
+        let builder = builder(seed).configure(|_, node| node.gossip_interval(100 * MS));
+        let cluster = with_services(builder, TTL, 20).await;
+        let faults = async |cluster: &mut Cluster| {
+            cluster.isolate(READER);
+            // A handshake over TCP takes three round trips.
+            pause(cluster, PAUSE, 450 * MS).await;
+            cluster.heal();
+        };
+        assert_eq!(lapses(cluster, faults).await, [""; 0]);
+    });
+}
+
+#[test]
+fn a_long_round_trip_leaves_time_for_a_new_connection() {
+    for_each_seed(seeds_to_run(10), async |seed| {
+        let builder = builder(seed)
+            .conditions(Conditions::default().with_latency(200 * MS..=200 * MS))
+            .transport(|_, transport| transport.with_connections());
+        let cluster = with_services(builder, TTL, 20).await;
+        let faults = async |cluster: &mut Cluster| {
+            cluster.isolate(READER);
+            pause(cluster, PAUSE, 1_600 * MS).await;
+            cluster.heal();
+        };
+        assert_eq!(lapses(cluster, faults).await, [""; 0]);
+    });
+}
+
+#[test]
 fn a_reply_from_a_peer_that_was_paused_too_does_not_expire_a_lease() {
     for_each_seed(seeds_to_run(10), async |seed| {
         let mut cluster = with_services(builder(seed), TTL, 20).await;
