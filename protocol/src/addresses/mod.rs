@@ -108,6 +108,8 @@ pub(crate) struct Reply<'a> {
     pub(crate) seen: SocketAddr,
     /// The request may have left from a port at which this node does not listen.
     pub(crate) has_temporary_port: bool,
+    /// `seen` is a seed address that belongs to a proxy or to another node.
+    pub(crate) sees_foreign_seed: bool,
 }
 
 /// The evidence on which a vote is based.
@@ -133,6 +135,19 @@ impl VoteBasis {
             ),
         }
     }
+}
+
+/// Returns whether a peer whose reply came `from` an address has `seen` a proxy, not this node.
+fn is_proxy(seen: SocketAddr, from: SocketAddr, route: Option<HostAddr>) -> bool {
+    if seen.ip() != from.ip() {
+        // Another host sees loopback only if the proxy runs there.
+        return seen.ip().is_loopback() && !from.ip().is_loopback();
+    }
+
+    // Both nodes see each other at the same IP address. That is a proxy between them, unless it is
+    // the public address of a gateway that forwards one port to each.
+    let may_be_gateway = route.is_none_or(|local| is_private(local.ip) && !is_private(seen.ip()));
+    seen.port() == from.port() || !may_be_gateway
 }
 
 impl Addresses {
@@ -211,10 +226,8 @@ impl Addresses {
             _ => seen.port(),
         };
 
-        // A peer sees its own proxy if it reports the address at which this node reaches that peer,
-        // or if it reports loopback from another host.
-        let sees_itself = seen.ip() == from.ip() && seen_port == from.port();
-        let sees_proxy = sees_itself || (seen.ip().is_loopback() && !from.ip().is_loopback());
+        let sees_proxy =
+            reply.sees_foreign_seed || is_proxy(SocketAddr::new(seen.ip(), seen_port), from, route);
         // Behind NAT64, a peer sees the translator's address, which belongs to the other family.
         // The reply has confirmed the family that was dialled, so the vote must go to that one.
         let sees_translator = route.is_some() && seen.is_ipv4() != from.is_ipv4();
@@ -349,6 +362,11 @@ impl Addresses {
             |bound: &SocketAddr| bound.ip().is_unspecified() && bound.port() == addr.port();
         let is_this_host = ip.is_loopback() || ip.is_unspecified() || self.network.host_has(ip);
         is_this_host && self.bound.iter().any(listens)
+    }
+
+    /// Returns whether the host has this IP address on an interface other than loopback.
+    pub(crate) fn host_has(&self, addr: SocketAddr) -> bool {
+        self.network.host_has(canonical(addr).ip())
     }
 
     /// Records that a request to `addr` looped back, so that the address is avoided `until` then.

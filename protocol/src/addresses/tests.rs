@@ -41,6 +41,15 @@ impl Routes for Host {
     }
 }
 
+#[derive(Debug)]
+struct SingleRoute(HostAddr);
+
+impl Routes for SingleRoute {
+    fn source_for(&self, _: SocketAddr) -> Option<HostAddr> {
+        Some(self.0)
+    }
+}
+
 /// The [`Addresses`] under test, and its inputs.
 struct Fixture {
     addresses: Addresses,
@@ -86,6 +95,7 @@ impl Fixture {
             sent_to: None,
             seen: addr(seen),
             has_temporary_port: false,
+            sees_foreign_seed: false,
         };
         let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
         self.addresses.record_reply(reply, inputs);
@@ -139,8 +149,28 @@ fn peers_overrule_the_route_only_with_an_address_that_the_host_lacks() {
 fn the_address_of_a_proxy_in_front_of_the_peer_is_not_advertised() {
     assert_eq!(Fixture::new().reply(PUBLIC_SEED, PUBLIC_SEED), [addr("192.0.2.1:7280")]);
     assert_eq!(Fixture::without_routes().reply(PUBLIC_SEED, PUBLIC_SEED), []);
-    // Two nodes behind the same NAT differ in their ports.
-    assert_eq!(Fixture::new().reply(PUBLIC_SEED, "192.0.2.9:7281"), [addr("192.0.2.9:7281")]);
+}
+
+#[test]
+fn a_load_balancer_on_another_port_is_not_advertised_but_a_gateway_is() {
+    for (source, seed, from, seen, advertised) in [
+        // This node has dialled the balancer, or the peer has.
+        ("10.0.1.2", "10.0.9.2:80", "10.0.9.2:80", "10.0.9.2:7280", "10.0.1.2:7280"),
+        ("10.0.1.2", "10.0.9.2:80", "10.0.9.2:7280", "10.0.9.2:80", "10.0.1.2:7280"),
+        ("192.0.2.1", PUBLIC_SEED, PUBLIC_SEED, "192.0.2.9:40000", "192.0.2.1:7280"),
+        // Two nodes behind the same NAT differ in their ports.
+        ("10.0.1.2", PUBLIC_SEED, PUBLIC_SEED, "192.0.2.9:7281", "192.0.2.9:7281"),
+        // This node is a seed behind NAT: a cloud machine, or a container with a published port.
+        ("10.0.1.2", PUBLIC_SEED, "192.0.2.8:7280", PUBLIC_SEED, PUBLIC_SEED),
+        ("172.17.0.2", "10.0.1.2:7280", "10.0.2.2:7280", "10.0.1.2:7280", "10.0.1.2:7280"),
+    ] {
+        let source = host_addr(source, 1);
+        let mut fixture = Fixture { seeds: vec![addr(seed)], ..Fixture::without_routes() };
+        fixture.addresses.set_routes(Arc::new(SingleRoute(source)));
+        fixture.addresses.set_host_addrs(&[source], &fixture.seeds);
+
+        assert_eq!(fixture.reply(from, seen), [addr(advertised)], "{from} sees {seen}");
+    }
 }
 
 #[test]
@@ -150,15 +180,6 @@ fn a_proxy_that_connects_over_another_family_does_not_hide_the_route() {
 
 #[test]
 fn a_translator_between_the_families_does_not_hide_the_route() {
-    #[derive(Debug)]
-    struct SingleRoute(HostAddr);
-
-    impl Routes for SingleRoute {
-        fn source_for(&self, _: SocketAddr) -> Option<HostAddr> {
-            Some(self.0)
-        }
-    }
-
     let both = ["0.0.0.0:7280", "[::]:7280"];
     for (bound, source, seed, seen) in [
         (&both[..], "2001:db8::1", "[64:ff9b::c000:209]:7280", "203.0.113.5:40000"),
@@ -305,6 +326,7 @@ fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_reme
             sent_to: None,
             seen: addr("10.9.9.9:7280"),
             has_temporary_port: false,
+            sees_foreign_seed: false,
         };
 
         let inputs =

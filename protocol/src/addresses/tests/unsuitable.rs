@@ -17,6 +17,7 @@ fn behind_nat_the_temporary_port_of_a_connection_is_not_advertised() {
         sent_to: None,
         seen: addr("203.0.113.5:40000"),
         has_temporary_port: true,
+        sees_foreign_seed: false,
     };
 
     addresses.record_reply(reply, AddressInputs { seeds: &seeds, members: &members, now });

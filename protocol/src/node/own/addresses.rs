@@ -12,7 +12,7 @@ use crate::addresses::{
     AddressInputs, Addresses, FamilyStatus, HostAddr, IpFamily, Reply, Routes, assign_zone,
 };
 use crate::event::Notice;
-use crate::log::{KEY_ADDRS, decode_addrs, encode_addrs, encode_candidates};
+use crate::log::{KEY_ADDRS, canonical, decode_addrs, encode_addrs, encode_candidates};
 use crate::node::exchange::Purpose;
 use crate::node::{Node, Target};
 use crate::time::Timestamp;
@@ -64,7 +64,8 @@ impl Node {
         seen: SocketAddr,
     ) {
         let has_temporary_port = self.may_see_temporary_port(peer);
-        let reply = Reply { peer, from, sent_to, seen, has_temporary_port };
+        let sees_foreign_seed = self.seeds.is_foreign(&canonical(seen), &self.config.node_id);
+        let reply = Reply { peer, from, sent_to, seen, has_temporary_port, sees_foreign_seed };
 
         let (addresses, inputs, _) = self.split_for_addresses();
         if let Some(reason) = addresses.record_reply(reply, inputs) {

@@ -26,6 +26,8 @@ pub(in crate::node) struct Seeds {
     pub(in crate::node) optional: BTreeSet<SocketAddr>,
     pub(in crate::node) search: SeedSearch,
     trials: Trials,
+    /// The addresses that have returned this node's request with its source address unchanged.
+    proxies: BTreeSet<SocketAddr>,
 }
 
 impl Seeds {
@@ -38,6 +40,7 @@ impl Seeds {
         self.replied.retain(|addr, _| is_seed(addr));
         self.search.retain(is_seed);
         self.trials.retain(is_seed);
+        self.proxies.retain(is_seed);
         self.addrs = addrs;
     }
 
@@ -57,6 +60,16 @@ impl Seeds {
 
     pub(in crate::node) fn was_asked(&self, addr: &SocketAddr) -> bool {
         self.replied.contains_key(addr) || self.search.is_unanswered(addr)
+    }
+
+    /// Returns whether a seed address is known to be that of a proxy or of another node.
+    pub(in crate::node) fn is_foreign(&self, addr: &SocketAddr, own_id: &NodeId) -> bool {
+        self.proxies.contains(addr) || self.leads_to_other(addr, own_id)
+    }
+
+    /// Returns whether a node with another id than `own_id` has replied at this address.
+    fn leads_to_other(&self, addr: &SocketAddr, own_id: &NodeId) -> bool {
+        self.replied.get(addr).is_some_and(|peer| peer != own_id)
     }
 
     /// Returns whether this peer has replied at a seed address.
@@ -87,8 +100,7 @@ impl View<'_> {
         let own = &self.own.addresses;
         seeds.addrs.iter().filter(move |addr| {
             // A load balancer leads both to this node and to others.
-            let is_shared =
-                seeds.replied.get(addr).is_some_and(|peer| *peer != self.config.node_id);
+            let is_shared = seeds.leads_to_other(addr, &self.config.node_id);
             (is_shared || !own.is_own(addr)) && !own.means_this_host(addr)
         })
     }

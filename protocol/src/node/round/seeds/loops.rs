@@ -63,10 +63,16 @@ fn trial_time(config: &Config) -> Duration {
 }
 
 impl Node {
-    /// Records that this node received its own request, which it sent to `addr` at `asked_at`.
+    /// Records that this node received its own request `from` an address, after sending it to
+    /// `addr` at `asked_at`.
     ///
     /// The address is then avoided for a while, except by its trial (rule P7).
-    pub(in crate::node) fn record_loop(&mut self, addr: SocketAddr, asked_at: Timestamp) {
+    pub(in crate::node) fn record_loop(
+        &mut self,
+        addr: SocketAddr,
+        from: SocketAddr,
+        asked_at: Timestamp,
+    ) {
         let mut lifetime = LOOP_LIFETIME.of(self.config.gossip_interval);
         let may_be_balancer =
             self.seeds.addrs.contains(&addr) && !self.own.addresses.is_own_socket(addr);
@@ -74,6 +80,11 @@ impl Node {
             if !self.is_synced() {
                 let until = self.now + trial_time(&self.config);
                 self.seeds.trials.0.entry(addr).or_insert(Trial::Open { until });
+            }
+
+            // NAT has to rewrite the source of a packet that it returns to its sender.
+            if self.own.addresses.host_has(from) {
+                self.seeds.proxies.insert(addr);
             }
 
             self.seeds.search.record_loop(addr, &self.config.node_id);
