@@ -24,6 +24,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
+use crate::address_checks::AddressChecks;
 use crate::background::{run_blocking, warn_if_hung};
 use crate::error::CloseReason;
 use crate::link::{Receiver, Receiving, Sender};
@@ -55,6 +56,7 @@ pub(crate) struct Driver {
     /// the driver aborts them, and a panic in one of them stops the driver.
     tasks: JoinSet<()>,
     limiter: LogLimiter,
+    address_checks: AddressChecks,
     /// Whether the node is still encoding a large reply, so that the driver must not sleep.
     is_replying: bool,
     /// Accumulates send errors for a periodic summary in the log.
@@ -111,6 +113,7 @@ impl Driver {
         Self {
             #[cfg(feature = "metrics")]
             meter: crate::metrics::Meter::new(&shared.snapshot()),
+            address_checks: AddressChecks::new(&*sender),
             shared,
             sender,
             receiving: receiver.recv(),
@@ -259,9 +262,12 @@ impl Driver {
         self.shared.tallies.report(&report);
         tracing::debug!(?report, "report of the transport");
 
+        let now = self.shared.clock.now();
+        self.address_checks.unreachable.record(&report, &self.shared.snapshot(), now);
+
         let joined = self.shared.progress.borrow().joined;
         if let Some(line) = logging::report_line(&report, joined)
-            && let Some(suppressed) = self.limiter.allow(line, self.shared.clock.now())
+            && let Some(suppressed) = self.limiter.allow(line, now)
         {
             logging::write_report(&report, &self.sender.stats(), suppressed);
         }
@@ -314,6 +320,7 @@ impl Driver {
         logging::write_events(&member_events, outputs.deaths, |line| self.limiter.allow(line, now));
         self.log_notices(&outputs.notices, now);
         self.log_failures(outputs.rejected);
+        self.address_checks.run(&self.shared, &mut self.limiter, now)?;
         #[cfg(feature = "metrics")]
         self.update_metrics(now)?;
         Ok(())

@@ -6,9 +6,10 @@
 mod routes;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use chitchat_protocol::HostAddr;
+use chitchat_protocol::{HostAddr, Timestamp};
 use futures_core::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +21,29 @@ pub(crate) use routes::follow;
 /// two, but does not start until the link is up.
 const TENTATIVE_TIMEOUT: Duration = Duration::from_secs(30);
 const TENTATIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The host's IP addresses, which are only listed when they are needed.
+#[derive(Debug, Default)]
+pub(crate) struct HostIps {
+    interfaces: OnceLock<Option<Vec<(IpAddr, String)>>>,
+    expires_at: Timestamp,
+}
+
+impl HostIps {
+    /// Returns whether the host has this address, or `true` if its addresses cannot be listed.
+    pub(crate) fn contains(&self, ip: IpAddr) -> bool {
+        let interfaces = self.interfaces.get_or_init(|| list_addresses().interfaces);
+        interfaces.as_ref().is_none_or(|all| all.iter().any(|(own, _)| *own == ip))
+    }
+
+    /// Drops the list if it may be outdated.
+    pub(crate) fn expire(&mut self, now: Timestamp) {
+        if now >= self.expires_at {
+            self.interfaces.take();
+            self.expires_at = now + routes::REFRESH_INTERVAL;
+        }
+    }
+}
 
 /// The host's IPv6 addresses with their flags.
 #[derive(Debug, Default)]

@@ -220,6 +220,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod address_checks;
 mod background;
 mod broadcast;
 mod builder;
@@ -262,6 +263,7 @@ pub mod auto {
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
+    pub use crate::address_checks::address_warnings;
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
     pub use crate::logging::{Span, fallback_hint};
     pub use crate::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};

@@ -396,7 +396,8 @@ fn rejection(reason: Rejection) -> &'static str {
 /// Classifies a transport's report for the rate limiter, or returns `None` if it is not logged.
 ///
 /// Unreachable seeds are logged only until the node has `joined`. After that, an unreachable peer
-/// appears in the log when it is marked dead.
+/// appears in the log when it is marked dead, or through the
+/// [address checks](crate::address_checks) if it stays alive.
 pub(crate) fn report_line(report: &Report, joined: bool) -> Option<Line> {
     match report {
         Report::Unreachable { node_id: None, addr, reason } if !joined => {

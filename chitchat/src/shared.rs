@@ -86,6 +86,8 @@ pub(crate) struct Publication {
 pub(crate) struct Core {
     pub(crate) node: Node,
     pub(crate) seeds: Seeds,
+    /// See [`Stats::address_warnings`].
+    pub(crate) address_warnings: Vec<String>,
     /// When the driver will wake up by itself.
     pub(crate) wakes_at: Timestamp,
     events: RingWriter<Events>,
@@ -132,6 +134,7 @@ impl Shared {
         let core = Core {
             node,
             seeds: Seeds::default(),
+            address_warnings: Vec::new(),
             wakes_at: Timestamp::MIN,
             events: RingWriter::new(event_capacity, Arc::clone(&tallies.missed)),
             notices: RingWriter::new(NOTICE_CAPACITY, Arc::clone(&tallies.missed)),
@@ -257,7 +260,7 @@ impl Shared {
         let transport = self.transport_stats();
         let broadcasts = self.broadcasts.stats(now);
 
-        let node = &self.core_even_if_closed().node;
+        let Core { node, address_warnings, .. } = &*self.core_even_if_closed();
         let [ipv4, ipv6] = node.families(now);
         Stats {
             ipv4,
@@ -265,6 +268,7 @@ impl Shared {
             broadcasts,
             lag: node.lag(),
             is_overloaded: node.is_overloaded(),
+            address_warnings: address_warnings.clone(),
             ..self.tallies.stats(node.counters(), node.transfers(now), transport)
         }
     }

@@ -48,6 +48,11 @@ pub struct Stats {
     pub lag: Duration,
     /// Whether the lag is so high that the node gossips less, to save CPU time.
     pub is_overloaded: bool,
+    /// Current problems with this node's address settings, and the live members that it cannot
+    /// reach directly.
+    ///
+    /// These texts are meant for display, and their wording may change.
+    pub address_warnings: Vec<String>,
 }
 
 /// Counters and remaining capacity for [broadcasts](crate::ChitchatHandle::broadcast).
@@ -194,7 +199,7 @@ impl Tallies {
         tally.add(1);
     }
 
-    /// Combines all counters. The caller fills in address families, lag and broadcasts.
+    /// Combines all counters. The caller fills in addresses, lag and broadcasts.
     pub(crate) fn stats(
         &self,
         protocol: Counters,
@@ -209,6 +214,7 @@ impl Tallies {
             ipv6: None,
             lag: Duration::ZERO,
             is_overloaded: false,
+            address_warnings: Vec::new(),
             broadcasts: BroadcastStats::default(),
             send_errors: SendErrors {
                 queue_full: self.send_queue_full.get(),

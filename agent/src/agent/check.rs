@@ -1,6 +1,6 @@
 //! `chitchat agent --check`: shows the effective configuration and where each setting comes from.
 
-use chitchat::__internal::value_limit_warning;
+use chitchat::__internal::{address_warnings, value_limit_warning};
 use serde::Serialize;
 
 use super::credentials;
@@ -22,10 +22,9 @@ pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
     if let Some(warning) = crate::state::check(config)? {
         output::notice(&format!("warning: {warning}"));
     }
-    // This is not among `config.warnings`, because a starting node logs it itself.
-    if let Some(warning) =
-        value_limit_warning(config.node.protocol(), config.transport.link_limits())
-    {
+    // These are not among `config.warnings`, because a starting node logs them itself.
+    let value_limit = value_limit_warning(config.node.protocol(), config.transport.link_limits());
+    for warning in value_limit.into_iter().chain(address_warnings(&config.node, false)) {
         output::notice(&format!("warning: {warning}"));
     }
 

@@ -67,8 +67,8 @@ pub(super) async fn probe(node: &ChitchatHandle) -> Findings {
             reached.push(format!("{name:?}"));
         } else if let Some(Err(error)) = results.first() {
             let text = format!(
-                "cannot fall back to TCP for node {name:?} ({error}); if it runs the `auto` \
-                 transport, allow that TCP port in the firewall"
+                "cannot fall back to TCP for node {name:?} ({error}); if that address is right \
+                 and the node runs the `auto` transport, allow that TCP port in the firewall"
             );
             findings.add(Level::Warning, "fallback", text);
         }

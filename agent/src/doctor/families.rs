@@ -24,6 +24,13 @@ fn examine_stats(stats: &Stats, findings: &mut Findings) {
         findings.add(Level::Good, "families", text);
     }
 
+    for warning in &stats.address_warnings {
+        // The check of the configuration may have found the same.
+        if findings.0.iter().all(|finding| finding.text != *warning) {
+            findings.add(Level::Warning, "address", warning);
+        }
+    }
+
     for (family, status) in with_names(stats) {
         // Nodes before 0.1.10 report the address of a 464XLAT translator, which no peer can dial.
         if let Some(IpAddr::V4(ip)) = status.host_ip

@@ -192,6 +192,11 @@ fn examine_validity(
     for warning in config.warnings.iter().chain(&value_limit) {
         findings.add(Level::Warning, "configuration", warning);
     }
+    // If a running node has no peers, it reports the remaining warnings itself.
+    for warning in chitchat::__internal::address_warnings(&config.node, running.is_some()) {
+        findings.add(Level::Warning, "address", warning);
+    }
+
     let configured = (config.node.cluster_id(), config.node.node_id());
     if let Some((cluster_id, node_id)) = running.filter(|running| *running != configured) {
         let text = format!(

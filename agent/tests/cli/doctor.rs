@@ -57,6 +57,29 @@ fn the_log_the_check_and_the_doctor_warn_about_a_node_in_the_ca_file() {
     Running::start(chitchat(["agent", "--config"]).arg(&config)).log_line(WARNING);
 }
 
+#[test]
+fn the_log_the_check_and_the_doctor_warn_about_wrong_addresses() {
+    // Neither node dials anything: one has no seed, and the other is its own.
+    for (settings, warning) in [
+        ("advertise = '127.0.0.1'", "give `advertise` the port of `listen`"),
+        ("advertise = '192.0.2.1'\nseeds = '192.0.2.1'", "this node contacts no seed"),
+    ] {
+        let host =
+            Host::new(&format!("listen = '127.0.0.1:0'\n{settings}"), IssueOptions::new("a"));
+        assert_found(&host.findings(), &["warning address", warning]);
+        let config = host.path().join("chitchat.toml");
+        let checked = run(chitchat(["agent", "--check", "--config"]).arg(&config));
+        assert!(checked.code == Some(0) && checked.err.contains(warning), "{checked:?}");
+
+        let mut agent = Running::start(chitchat(["agent", "--config"]).arg(&config));
+        agent.log_line(warning);
+        let socket = host.path().join("admin.sock");
+        let found =
+            until_found(warning, || findings(&["--socket", socket.to_str().expect("text")]));
+        assert_eq!(found.matches(warning).count(), 1, "{found}");
+    }
+}
+
 /// Faults and warnings, one per line.
 pub(crate) fn findings(args: &[&str]) -> String {
     let ended = run(chitchat(["doctor", "--json"]).args(args));

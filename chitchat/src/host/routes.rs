@@ -17,7 +17,7 @@ use crate::platform::list_addresses;
 use crate::shared::Shared;
 
 /// How often the host's addresses are read again, and cached routes are dropped.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// Members choose their addresses, so the cache needs a limit. This holds 8,000 dual-stack members.
 const MAX_CACHED: usize = 16_384;
 /// Addresses for documentation (RFC 5737, RFC 3849), to which only a default route leads.

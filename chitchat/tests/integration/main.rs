@@ -24,5 +24,6 @@ mod streams;
 mod testing;
 #[cfg(feature = "udp")]
 mod udp;
+mod unreachable;
 mod value_limit;
 mod value_watcher;

@@ -270,6 +270,25 @@ impl Node {
         self.members.iter().map(health).collect()
     }
 
+    /// Returns the live members that owe a reply, or cannot be asked for one. Not part of the API.
+    ///
+    /// Each comes with the time of its last direct message, and that of the last request to it. The
+    /// latter is `None` if it advertises only addresses of this node, which are never dialled.
+    #[doc(hidden)]
+    pub fn __silent_members(
+        &self,
+    ) -> impl Iterator<Item = (&NodeId, Timestamp, Option<Timestamp>)> {
+        let live = self.members.iter().filter(|(_, member)| member.is_live());
+        live.filter_map(|(node_id, Member { contact, .. })| {
+            let reach = &contact.reach;
+            let is_dialled = contact.advertises(|addr| !self.own.addresses.is_own(addr));
+            let asked_at = is_dialled.then(|| reach.asked_at());
+
+            let is_silent = asked_at.is_none_or(|asked_at| asked_at > reach.heard_at());
+            is_silent.then(|| (node_id, reach.heard_at(), asked_at))
+        })
+    }
+
     fn health_of(&self, node_id: &str, member: &Member, now: Timestamp) -> NodeHealth {
         let Member { vitals, contact, .. } = member;
         let (phi, tolerated_silence) = self.liveness.suspicion(node_id, member, now);

@@ -62,6 +62,10 @@ impl Reach {
         self.asked_at
     }
 
+    pub(crate) fn heard_at(&self) -> Timestamp {
+        self.heard_at
+    }
+
     /// Returns whether the member has ever sent a direct message.
     pub(crate) fn was_heard(&self) -> bool {
         self.heard_at > Timestamp::MIN
