@@ -21,7 +21,9 @@ use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 use crate::time::Timestamp;
-use crate::tuning::{INITIAL_ROUND_TRIP, RECONNECT_ROUND_TRIPS, max_renewal_wait};
+use crate::tuning::{
+    INITIAL_ROUND_TRIP, RECONNECT_ROUND_TRIPS, RETRANSMISSION_TIMEOUT, max_renewal_wait,
+};
 
 /// Returns the protocol's own entries, with which the log of each incarnation starts.
 pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {
@@ -155,7 +157,8 @@ impl Node {
         }
 
         let wait = pause.min(max_renewal_wait(self.config.gossip_interval));
-        let round_trips = if self.link.max_peers.is_some() { RECONNECT_ROUND_TRIPS } else { 0 };
+        let may_be_disconnected = self.link.max_peers.is_some() && pause > RETRANSMISSION_TIMEOUT;
+        let round_trips = if may_be_disconnected { RECONNECT_ROUND_TRIPS } else { 0 };
         for (_, member) in self.members.iter_mut() {
             let distance = member.contact.round_trip.distance().unwrap_or(INITIAL_ROUND_TRIP);
             let reconnect = distance * round_trips;
