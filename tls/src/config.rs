@@ -227,14 +227,16 @@ impl TlsConfig {
     /// Examples are a section of a file that is ignored, and a revocation list that is outdated at
     /// the time of the call. Each warning has a remedy. A running node reports an outdated list
     /// [daily](crate::CredentialsEvent::StaleRevocationList), and the other warnings are logged
-    /// when they first apply.
+    /// when they first apply. A revocation that has no effect on a peer is included once that
+    /// peer's certificate has been verified.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let loaded = self.inner.current();
         let now = SystemTime::now();
 
         let outdated = loaded.cas.lists.infos().filter_map(|list| list.warning(now));
-        loaded.warnings.iter().cloned().chain(outdated).collect()
+        let ignored = loaded.cas.ignored_revocations.warnings();
+        loaded.warnings.iter().cloned().chain(outdated).chain(ignored).collect()
     }
 
     /// Returns the earliest expiry in this node's certificate chain.

@@ -150,6 +150,7 @@ impl Credentials {
             .verifier_for(end_entity)
             .verify(end_entity, intermediates, role, unix_time(now))
             .map_err(|error| to_identity(&error, role, end_entity, intermediates, trust))?;
+        trust.cas.ignored_revocations.log_new();
 
         let expected = Expected {
             template: self.template_for(chain),

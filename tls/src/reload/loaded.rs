@@ -97,6 +97,7 @@ impl Loaded {
         }
         cas.revoke_anchors(&trust_anchors);
 
+        warnings.extend(cas.lists.algorithm_warnings());
         warnings.extend(cas.anchor_infos.iter().filter_map(AnchorInfo::warning));
         if cas.crl_required {
             warnings.extend(cas.anchors_without_list().map(AnchorInfo::missing_list_warning));

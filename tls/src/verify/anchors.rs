@@ -27,6 +27,8 @@ pub(crate) enum AnchorStatus {
     /// A list names the anchor, but no other anchor can be verified as its issuer. Anyone could
     /// have written that list, so the anchor stays trusted.
     UnverifiedRevocation,
+    /// It stays trusted, because the list that names it is not from the key that issued it.
+    ListedByOtherKey,
     /// Its issuer has revoked it, or is itself revoked.
     Revoked,
 }
@@ -64,6 +66,11 @@ impl AnchorInfo {
                 "a revocation list names the CA certificate {subject} ({fingerprint}), but it \
                  stays trusted, because its issuer cannot be verified; remove it from the trusted \
                  CAs, or add its issuer"
+            )),
+            AnchorStatus::ListedByOtherKey => Some(format!(
+                "the CA certificate {subject} ({fingerprint}) stays trusted although its serial \
+                 number is on a revocation list, because that list cannot be verified with the key \
+                 that issued the certificate; to revoke it, publish a valid list from that key"
             )),
             // Issuers drop expired certificates from their lists, which would restore the trust.
             AnchorStatus::Revoked => Some(format!(
@@ -125,6 +132,8 @@ pub(crate) fn statuses(
             AnchorStatus::Revoked
         } else if link.is_listed && link.issuers.is_empty() {
             AnchorStatus::UnverifiedRevocation
+        } else if link.is_listed_by_other_key {
+            AnchorStatus::ListedByOtherKey
         } else {
             AnchorStatus::Trusted
         }
@@ -154,6 +163,8 @@ struct Link {
     is_listed: bool,
     /// Whether the issuer has signed such a list.
     is_revoked: bool,
+    /// Whether the issuer is known, and such a list lacks its signature.
+    is_listed_by_other_key: bool,
 }
 
 impl Link {
@@ -183,11 +194,12 @@ impl Link {
         let issuers: Vec<usize> =
             (0..anchors.len()).filter(|&index| is_issuer(&anchors[index])).collect();
         let serial = certificate.raw_serial();
-        let is_revoked = issuers.iter().any(|&index| {
-            let issuer_key = webpki::spki_for_anchor(&anchors[index]);
-            lists.is_revoked(issuer_name, serial, &issuer_key, provider)
-        });
-        Some(Link { issuers, is_listed: lists.is_listed(issuer_name, serial), is_revoked })
+        let keys = || issuers.iter().map(|&index| webpki::spki_for_anchor(&anchors[index]));
+        let is_listed = lists.is_listed(issuer_name, serial);
+        let is_revoked = keys().any(|key| lists.is_revoked(issuer_name, serial, &key, provider));
+        let is_listed_by_other_key =
+            keys().any(|key| lists.find_unverified(issuer_name, serial, &key, provider).is_some());
+        Some(Link { issuers, is_listed, is_revoked, is_listed_by_other_key })
     }
 }
 

@@ -20,6 +20,7 @@ use crate::error::TlsError;
 use crate::settings::Settings;
 use crate::verify::anchors::{self, AnchorInfo, AnchorStatus};
 use crate::verify::identity::PeerRole;
+use crate::verify::ignored_revocations::IgnoredRevocations;
 use crate::verify::known_chains::KnownChains;
 use crate::verify::known_signatures::Algorithms;
 use crate::verify::reason::reason;
@@ -52,6 +53,7 @@ pub(crate) struct ChainVerifier {
     pub(crate) lists: RevocationLists,
     /// Whether to reject issuers without a revocation list.
     pub(crate) crl_required: bool,
+    pub(crate) ignored_revocations: IgnoredRevocations,
     /// Cached results. They depend on the other fields, which must therefore not change after the
     /// first verification.
     known: KnownChains,
@@ -80,6 +82,7 @@ impl ChainVerifier {
             anchor_infos,
             lists: RevocationLists::default(),
             crl_required: false,
+            ignored_revocations: IgnoredRevocations::default(),
             known: KnownChains::new(settings.suite.common.hash_provider),
         })
     }
@@ -184,7 +187,9 @@ impl ChainVerifier {
             return Err(Error::UnknownRevocationStatus);
         }
 
-        first_expiry(&find_path(&lists)?)
+        let path = find_path(&lists)?;
+        self.ignored_revocations.check(&path, &self.lists, &self.provider);
+        first_expiry(&path)
     }
 
     /// Returns the options with which webpki checks these lists, or `None` if there are no lists.

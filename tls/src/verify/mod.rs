@@ -7,6 +7,7 @@ pub(crate) mod chain_error;
 pub(crate) mod common_keys;
 mod culprit;
 pub(crate) mod identity;
+mod ignored_revocations;
 mod known_chains;
 pub(crate) mod known_signatures;
 pub(crate) mod reason;

@@ -45,6 +45,13 @@ impl RevocationListInfo {
         self.next_update <= now
     }
 
+    /// Names the list in a warning.
+    pub(crate) fn name(&self) -> String {
+        let number = self.number.as_ref().map(|number| format!("number {number}, "));
+        let date = Utc(self.this_update);
+        format!("the revocation list of {} ({}{date})", self.issuer, number.unwrap_or_default())
+    }
+
     /// Returns a warning if the next list is overdue.
     pub(crate) fn warning(&self, now: SystemTime) -> Option<String> {
         self.is_outdated(now).then(|| {
@@ -96,6 +103,8 @@ struct List {
     key_id: Option<Vec<u8>>,
     /// The key of the trust anchor that signed the list, if any.
     anchor_key: Option<SubjectPublicKeyInfoDer<'static>>,
+    /// The name of its signature algorithm, if the provider cannot verify that.
+    unsupported_algorithm: Option<String>,
     /// The bytes that `signature` covers.
     signed: Vec<u8>,
     signature: Vec<u8>,
@@ -218,6 +227,21 @@ impl RevocationLists {
             .any(|list| self.candidates(list).find(is_genuine).is_some_and(has_serial))
     }
 
+    /// Finds a list that has a serial number under the issuer's name, but lacks that key's
+    /// signature.
+    pub(crate) fn find_unverified(
+        &self,
+        issuer_name: &[u8],
+        serial: &[u8],
+        issuer_key: &SubjectPublicKeyInfoDer<'_>,
+        provider: &CryptoProvider,
+    ) -> Option<&RevocationListInfo> {
+        self.with_alternatives()
+            .filter(|list| list.contains(issuer_name, serial))
+            .find(|list| !list.is_signed_by(issuer_key, provider))
+            .map(|list| &list.info)
+    }
+
     /// Returns whether a list under this name has a serial number, without checking who signed it.
     pub(crate) fn is_listed(&self, issuer_name: &[u8], serial: &[u8]) -> bool {
         self.lists.iter().any(|list| list.contains(issuer_name, serial))
@@ -231,14 +255,31 @@ impl RevocationLists {
         self.lists.is_empty()
     }
 
-    /// Describes the newest list of each issuer, key and scope.
+    /// Returns every list, each before the older ones of its series.
+    fn with_alternatives(&self) -> impl Iterator<Item = &List> {
+        self.lists.iter().chain(&self.alternatives)
+    }
+
+    /// Describes the newest list of each issuer, key and scope whose algorithm is supported.
     pub(crate) fn infos(&self) -> impl Iterator<Item = &RevocationListInfo> {
-        let of_other_keys = self.alternatives.iter().enumerate().filter_map(|(at, list)| {
-            let mut preferred = self.lists.iter().chain(&self.alternatives[..at]);
-            let is_superseded = preferred.any(|other| other.is_same_series(list));
-            (!is_superseded).then_some(list)
-        });
-        self.lists.iter().chain(of_other_keys).map(|list| &list.info)
+        let usable =
+            || self.with_alternatives().filter(|list| list.unsupported_algorithm.is_none());
+        usable().enumerate().filter_map(move |(at, list)| {
+            let is_superseded = usable().take(at).any(|other| other.is_same_series(list));
+            (!is_superseded).then_some(&list.info)
+        })
+    }
+
+    /// Returns a warning for each list that would apply, but for its algorithm.
+    pub(crate) fn algorithm_warnings(&self) -> impl Iterator<Item = String> {
+        self.lists.iter().filter_map(|list| {
+            let reason = algorithm::unsupported(list.unsupported_algorithm.as_ref()?);
+            Some(format!(
+                "{} cannot be verified, because {reason}; have the CA sign it with another \
+                 algorithm",
+                list.info.name()
+            ))
+        })
     }
 
     /// Returns whether lists must be selected with [`for_path`](Self::for_path).
@@ -301,7 +342,7 @@ impl RevocationLists {
 }
 
 /// Returns each certificate on a path, with the key of its issuer.
-fn with_issuer_keys<'a>(
+pub(super) fn with_issuer_keys<'a>(
     path: &'a VerifiedPath<'a>,
 ) -> impl Iterator<Item = (&'a Cert<'a>, SubjectPublicKeyInfoDer<'static>)> {
     let certificates =
@@ -322,6 +363,7 @@ impl List {
         let mut candidates =
             anchors.iter().filter(|anchor| anchor.subject.as_ref() == list.crl.issuer()).peekable();
         if candidates.peek().is_none() {
+            list.unsupported_algorithm = unsupported_algorithm(der, provider);
             return Ok(list);
         }
 
@@ -333,11 +375,8 @@ impl List {
         }
 
         // The signature may be genuine, but use an algorithm that the provider lacks.
-        let supported = provider.signature_verification_algorithms.all;
-        if let Some(used) = crate::der::fields(der).get(1)
-            && supported.iter().all(|known| *known.signature_alg_id() != *used.data)
-        {
-            return Err(unusable(&algorithm::unsupported(&algorithm::name(used.data))));
+        if let Some(name) = unsupported_algorithm(der, provider) {
+            return Err(unusable(&algorithm::unsupported(&name)));
         }
         Err(RevocationListError::NotSigned { issuer: list.info.issuer })
     }
@@ -376,6 +415,7 @@ impl List {
             number: parsed.crl_number().cloned(),
             key_id,
             anchor_key: None,
+            unsupported_algorithm: None,
             signed: parsed.tbs_cert_list.as_ref().to_vec(),
             signature: parsed.signature_value.data.to_vec(),
         })
@@ -436,6 +476,13 @@ impl List {
     fn is_signed_by(&self, key: &SubjectPublicKeyInfoDer<'_>, provider: &CryptoProvider) -> bool {
         is_valid_signature(key, &self.signed, &self.signature, provider)
     }
+}
+
+/// Returns the name of a list's signature algorithm, if the provider lacks it.
+fn unsupported_algorithm(der: &[u8], provider: &CryptoProvider) -> Option<String> {
+    let used = crate::der::fields(der).get(1)?.data;
+    let supported = provider.signature_verification_algorithms.all;
+    supported.iter().all(|known| *known.signature_alg_id() != *used).then(|| algorithm::name(used))
 }
 
 fn unusable(reason: &str) -> RevocationListError {

@@ -208,10 +208,12 @@ fn only_the_issuer_can_revoke_a_ca() {
     let [root, namesake] = [named(), named()];
     let [east, west] = [below(&root), below(&root)];
     let file = [&root, &namesake, &east, &west];
-    for (signer, target) in [(&namesake, &west), (&east, &west), (&west, &root), (&root, &root)] {
+    for (signer, target, warnings) in
+        [(&namesake, &west, 1), (&east, &west, 0), (&west, &root, 0), (&root, &root, 0)]
+    {
         let list = revocation(signer, target);
         assert_eq!(accepted(file, &[&list]), [true; 4]);
-        assert!(config(&file, &[&list]).warnings().is_empty());
+        assert_eq!(config(&file, &[&list]).warnings().len(), warnings);
     }
     assert_eq!(accepted(file, &[&revocation(&root, &west)]), [true, true, true, false]);
 

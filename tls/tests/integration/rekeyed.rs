@@ -43,6 +43,18 @@ impl Issuer {
         der.into()
     }
 
+    /// Returns a list that claims to be signed with ECDSA and SHA-224.
+    fn unsupported_list(&self, number: u64) -> List {
+        const ECDSA_WITH_SHA2: &[u8] = b"\x2a\x86\x48\xce\x3d\x04\x03";
+        let mut der = self.numbered_list(number, &self.good).to_vec();
+        for at in 0..der.len() {
+            if der[..at].ends_with(ECDSA_WITH_SHA2) {
+                der[at] = 1;
+            }
+        }
+        der.into()
+    }
+
     /// Returns an empty list with a distribution point, which the other lists lack.
     fn list_of_another_scope(&self) -> List {
         let uris = vec!["http://example.org/other.crl".to_owned()];
@@ -106,6 +118,19 @@ fn load_appended(file: &[&ClusterCa], issuers: &[&Issuer]) -> TlsConfig {
 
 fn is_not_signed<T>(result: Result<T, TlsError>) -> bool {
     matches!(result, Err(TlsError::RevocationList(RevocationListError::NotSigned { .. })))
+}
+
+/// Returns a list that `signer` has signed, whoever has issued the certificates.
+fn list_by(signer: &ClusterCa, serials: &[&[u8]]) -> List {
+    let options = RevocationListOptions::default().number(7).serials(serials.iter().copied());
+    signer.revoke_with(&[], options).unwrap().der().clone()
+}
+
+#[track_caller]
+fn assert_one_warning(config: &TlsConfig, parts: &[&str]) {
+    let warnings = config.warnings();
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(parts.iter().all(|part| warnings[0].contains(part)), "{warnings:?}");
 }
 
 #[test]
@@ -220,4 +245,75 @@ fn the_list_of_another_key_is_rejected_if_it_has_another_scope() {
 
     assert!(is_not_signed(load(&[&root, &new.ca], &lists)));
     load(&[&root, &old.ca, &new.ca], &lists).unwrap();
+}
+
+#[test]
+fn a_revocation_by_another_key_causes_a_warning_until_it_is_corrected() {
+    let (root, [old, new]) = hierarchy();
+    let of_new_key = list_by(&new.ca, &[old.bad.serial()]);
+
+    for file in [&[&root][..], &[&root, &new.ca], &[&root, &old.ca], &[&root, &old.ca, &new.ca]] {
+        let config = load(file, &[list_by(&old.ca, &[]), of_new_key.clone()]).unwrap();
+        assert_eq!(old.verdicts(&config), ["accepted"; 2]);
+        assert_one_warning(&config, &["chitchat://c/bad stays trusted", "CN=issuing", "number 7"]);
+
+        config.update(material(file, &[old.list(), of_new_key.clone()])).unwrap();
+        assert_eq!(old.verdicts(&config), LIST_APPLIES);
+        assert_eq!(config.warnings(), [""; 0]);
+    }
+}
+
+#[test]
+fn the_revocation_of_a_ca_by_another_key_of_its_root_causes_a_warning() {
+    let options = || CaOptions::default().common_name("root");
+    let [old, new] = [(); 2].map(|()| ClusterCa::generate_with("c", options()).unwrap());
+    let issuer = Issuer::below(&old);
+    let lists = [list_by(&new, &[issuer.ca.serial()])];
+
+    for file in [&[&old, &new][..], &[&old, &new, &issuer.ca]] {
+        let config = load(file, &lists).unwrap();
+        assert_eq!(issuer.verdicts(&config), ["accepted"; 2]);
+        assert_one_warning(&config, &["CN=issuing", "stays trusted"]);
+    }
+}
+
+#[test]
+fn a_revocation_on_a_damaged_list_causes_a_warning() {
+    let (root, [issuer]) = hierarchy();
+    let config = load(&[&root], &[issuer.list(), issuer.forged_list()]).unwrap();
+
+    assert_eq!(issuer.verdicts(&config), LIST_APPLIES);
+    assert_one_warning(&config, &["chitchat://c/good stays trusted", "number 9"]);
+}
+
+#[test]
+fn warnings_about_ignored_revocations_are_bounded() {
+    let (root, [old, new]) = hierarchy();
+    let peers = [(); 17].map(|()| old.ca.issue("peer").unwrap());
+    let list = list_by(&new.ca, &peers.each_ref().map(NodeCertificate::serial));
+    let config = load(&[&root], &[old.list(), list]).unwrap();
+
+    let us = config.bind("c", "us").unwrap().current();
+    for peer in &peers {
+        us.authorize(peer.chain(), PeerRole::Dialler, now(), None).unwrap();
+    }
+    assert_eq!(config.warnings().len(), 16);
+}
+
+#[test]
+fn a_list_with_an_unsupported_algorithm_is_reported_unless_it_is_superseded() {
+    let (root, [issuer]) = hierarchy();
+    let mut lists = [issuer.list(), issuer.unsupported_list(6), issuer.unsupported_list(4)];
+    assert_eq!(load(&[&root], &[issuer.list(), lists[2].clone()]).unwrap().warnings(), [""; 0]);
+
+    for _ in 0..lists.len() {
+        lists.rotate_left(1);
+        let config = load(&[&root], &lists).unwrap();
+        assert_one_warning(&config, &["CN=issuing", "number 6", "ECDSA with SHA-224"]);
+        assert_eq!(issuer.verdicts(&config), LIST_APPLIES);
+
+        let us = config.bind("c", "us").unwrap().current();
+        let in_use: Vec<_> = us.revocation_lists().map(|list| list.number.as_deref()).collect();
+        assert_eq!(in_use, [Some("5")]);
+    }
 }
