@@ -13,6 +13,10 @@ impl Credentials {
         Ok(self.0.insert(files.load()?).clone())
     }
 
+    pub(super) fn tls(&self) -> Option<TlsConfig> {
+        self.0.clone()
+    }
+
     pub(super) fn reload(&self, files: Option<&TlsFiles>) -> Result<(), TlsError> {
         match (&self.0, files) {
             (Some(tls), Some(files)) => tls.reconfigure(files.builder()),

@@ -116,6 +116,7 @@ pub(super) async fn run(
     let in_effect = watch::Sender::new(Arc::clone(&config));
     let doctor = doctor::router(
         node.clone(),
+        credentials.tls(),
         in_effect.subscribe(),
         args.config.clone(),
         args.flags.clone(),

@@ -8,6 +8,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use chitchat::__internal::lookup_troubles;
 use chitchat::ChitchatHandle;
+use chitchat::tls::TlsConfig;
 use tokio::sync::watch;
 
 use super::network::Troubles;
@@ -17,11 +18,14 @@ use crate::config::{Config, Flags};
 pub(super) const PATH: &str = "/v1/doctor";
 /// The subject of findings about changes that are not in effect.
 pub(super) const PENDING: &str = "pending";
+/// The subject of findings about the credentials in use that their files do not reveal.
+pub(super) const CREDENTIALS: &str = "credentials";
 
 /// Routes for the agent's socket. They check the TCP fallback, the configuration in effect, and the
 /// one that a reload would read.
 pub(crate) fn router(
     node: ChitchatHandle,
+    tls: Option<TlsConfig>,
     in_effect: watch::Receiver<Arc<Config>>,
     file: Option<PathBuf>,
     flags: Flags,
@@ -41,6 +45,7 @@ pub(crate) fn router(
 
         let troubles = lookup_troubles(&node);
         files::examine(&running, &mut findings).await;
+        examine_credentials(tls.as_ref(), &mut findings);
         examine_seeds(&running, &troubles, &mut findings).await;
 
         if let Some(Ok(new)) = &loaded {
@@ -49,6 +54,16 @@ pub(crate) fn router(
         Json(findings.0)
     };
     Router::new().route(PATH, get(examine)).route(fallback::PATH, get(probe))
+}
+
+/// Adds the warnings that depend on the certificates of peers.
+fn examine_credentials(tls: Option<&TlsConfig>, findings: &mut Findings) {
+    for warning in tls.into_iter().flat_map(TlsConfig::warnings) {
+        let is_new = findings.0.iter().all(|finding| finding.text != warning);
+        if is_new {
+            findings.add(Level::Warning, CREDENTIALS, warning);
+        }
+    }
 }
 
 /// Names the changes that are not in effect, and the problems that they would add.

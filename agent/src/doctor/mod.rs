@@ -139,7 +139,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         // A good file must not hide that the agent runs with other settings, or without security.
         let mut of_agent = of_agent.unwrap_or_default();
         of_agent.retain(|finding| {
-            matches!(&*finding.subject, agent::PENDING | "transport")
+            matches!(&*finding.subject, agent::PENDING | agent::CREDENTIALS | "transport")
                 && !findings.0.contains(finding)
         });
         findings.0.extend(of_agent);

@@ -1,11 +1,11 @@
-//! Certificates and revocation lists that should have been renewed.
+//! Certificates and revocation lists that should have been renewed, or have no effect.
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::metrics::CRL_NEXT_UPDATE;
-use chitchat::tls::{CaOptions, ClusterCa, IssueOptions, RevocationListOptions};
+use chitchat::tls::{CaOptions, ClusterCa, IssueOptions, NodeCertificate, RevocationListOptions};
 use chitchat_test_support::wait::block_until;
 
 use crate::agent::Agent;
@@ -74,4 +74,31 @@ fn the_doctor_warns_of_an_expiry_when_the_alert_does() {
         let found = doctor(&config);
         assert!(found.out.contains(expected), "{left} of {lifetime} days: {found:?}");
     }
+}
+
+#[test]
+fn the_log_and_the_doctor_show_a_revocation_without_effect() {
+    const WARNING: &str = "chitchat://test/b stays trusted";
+    let root = ClusterCa::generate("test").expect("a CA");
+    let options = || CaOptions::default().common_name("issuing");
+    let [old, new] = [(); 2].map(|()| root.intermediate(options()).expect("a CA"));
+    let [a, b] = ["a", "b"].map(|node| old.issue(node).expect("issued"));
+    let lists = [old.revoke(&[]), new.revoke(&[&b])];
+    let lists = lists.map(|list| list.expect("a list").pem().to_owned());
+
+    let start = |certificate: &NodeCertificate, args: &[&str]| {
+        let directory = crate::short_folder();
+        let config = directory.path().join("config");
+        certificate.write_pem_files(&directory).expect("written");
+        fs::write(directory.path().join("crl.pem"), lists.concat()).expect("written");
+        fs::write(&config, format!("{CONFIG}crls = ['crl.pem']")).expect("written");
+        let mut command = chitchat(["agent", "--json", "--config"]);
+        Agent::start_command(command.arg(config).args(args), directory)
+    };
+    let mut agent = start(&a, &[]);
+    let _peer = start(&b, &["--node", "b", "--seeds", agent.addr()]);
+
+    agent.process.log_line(WARNING);
+    assert!(agent.run(&["doctor", "--json"]).out.contains(WARNING));
+    assert!(doctor(&agent.socket().with_file_name("config")).out.contains(WARNING));
 }
