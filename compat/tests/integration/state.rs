@@ -63,6 +63,22 @@ async fn a_write_beyond_the_limits_is_undone_and_the_others_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_value_that_is_too_large_only_with_its_key_does_not_drop_the_batch() {
+    let (writer, reader) = pair(&ChannelTransport::default()).await;
+    writer
+        .with_chitchat(|view| {
+            view.self_node_state().set("k".repeat(30_000), "v".repeat(40_000));
+            view.self_node_state().set("small", "value");
+        })
+        .await;
+
+    until(&reader, "only the small write arrives", |view| {
+        view.node_state(writer.chitchat_id()).unwrap().key_values().eq([("small", "value")])
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn tombstones_and_keys_with_a_time_to_live_last_for_the_grace_period() {
     let (writer, reader) = pair(&ChannelTransport::default()).await;
     let entries = |view: &Chitchat| {
