@@ -1,6 +1,7 @@
 //! Runs the greeting and the link code of TCP on the application's streams.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -8,6 +9,7 @@ use chitchat_tls::{NodeTls, escape_untrusted};
 use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::__internal::PartLink;
 use chitchat_transport::connections::{ConnectError, End, Established, Hub, Link, Links, Protocol};
+use chitchat_transport::unwind::catch_panic;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -88,7 +90,12 @@ async fn open_stream(
     }
 
     let target = Target { addr, node_id, routing: *routing, keep_alive: hub.config.keep_alive };
-    connect(target).await.map_err(|TunnelError(reason)| {
+    // The call is inside the future, because it can panic too.
+    let opened = catch_panic(pin!(async { connect(target).await })).await;
+    let opened =
+        opened.unwrap_or_else(|panic| Err(format!("the connector panicked: {panic}").into()));
+
+    opened.map_err(|TunnelError(reason)| {
         if reason == UnreachableReason::Rejected {
             hub.refused(addr);
         }

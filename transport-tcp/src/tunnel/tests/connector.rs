@@ -88,10 +88,10 @@ async fn a_connector_that_hangs_times_out() {
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_the_connector_or_its_future_is_reported() {
     let mut dialler = dial_through::<std::future::Ready<_>>(|_| panic!("in the call")).await;
-    assert_eq!(dialler.unreachable_reason().await, "panicked");
+    assert_eq!(dialler.unreachable_reason().await, "the connector panicked: in the call");
 
-    let mut dialler = dial_through(|_| async { panic!("in the future") }).await;
-    assert_eq!(dialler.unreachable_reason().await, "panicked");
+    let mut dialler = dial_through(|_| async { panic!("in the\nfuture") }).await;
+    assert_eq!(dialler.unreachable_reason().await, r"the connector panicked: in the\nfuture");
 }
 
 #[tokio::test(start_paused = true)]
