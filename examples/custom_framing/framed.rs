@@ -62,7 +62,13 @@ impl Protocol for PlainFramedTransport {
         addr: SocketAddr,
         expected: Option<Arc<str>>,
     ) -> Result<Established<Self>, ConnectError> {
-        let stream = TcpStream::connect(addr).await.map_err(unreachable)?;
+        let stream = TcpStream::connect(addr).await.map_err(|error| {
+            // A closed port reveals a crash long before the peer's heartbeats time out.
+            if error.kind() == io::ErrorKind::ConnectionRefused {
+                hub.refused(addr);
+            }
+            unreachable(error)
+        })?;
         hub.dial_answered(addr);
 
         let established = greet(&hub, stream, Some(addr)).await.map_err(unreachable)?;

@@ -3,12 +3,14 @@
 #[path = "../../custom_framing/framed.rs"]
 mod framed;
 
+use std::any::Any;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat::transport::conformance::ConformanceFactory;
 use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
 use chitchat_test_support::clock::in_virtual_time;
+use chitchat_test_support::ports::reserved_addr;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -24,8 +26,16 @@ impl ConformanceFactory for Framed {
         PlainFramedTransport
     }
 
+    fn reports_refusals(&self) -> bool {
+        true
+    }
+
     fn reports_unreachable(&self) -> bool {
         true
+    }
+
+    fn dead_addr(&self) -> Option<(SocketAddr, Box<dyn Any + Send>)> {
+        Some((reserved_addr(), Box::new(())))
     }
 
     /// 4 MiB to send, 16 MiB received, and the kernel's buffers on both sides.

@@ -75,6 +75,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     ///
     /// The future is dropped if another address is faster, or after three seconds. When the address
     /// responds, call [`Hub::dial_answered`], which extends that to ten.
+    ///
+    /// If the peer's own host reports the port as closed, call [`Hub::refused`] before returning the
+    /// error. Without that call, a crash is only detected by timeout.
     fn dial(
         hub: Arc<Hub<Self>>,
         addr: SocketAddr,
