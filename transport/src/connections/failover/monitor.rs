@@ -1,17 +1,21 @@
 //! Decides when a connection fails over, and when it switches back.
 //!
 //! ```text
-//! Idle ──► Starting ──► FirstStep ──► SecondStep ──► Dialling ──► Switched
-//!  ▲        │    ▲          │             │             │            │
-//!  └────────┘    └──────────┴─────────────┴─────────────┴────────────┘
-//!  nothing is unanswered           the silence has ended
+//! Idle ◄──► Starting ──► FirstStep ──► Probing ──► SecondStep ──► Probing
+//!              ▲                                                     │
+//!              └── Switched ◄── Probing ◄── DialEnded ◄── Dialling ◄─┘
 //! ```
 //!
 //! Each step and the dial end with a *probe*, in which the protocol looks for acknowledgements or
 //! sends a ping. A refusal skips the steps, and a replacement that already exists skips the dial.
+//! Once the silence ends, the monitor returns to `Starting`, and from there to `Idle` if nothing is
+//! unanswered.
 //!
 //! This is a state machine without I/O. Any task records events with the `note_` methods, and one
 //! [`watch`](super::watch) task performs what [`Monitor::next_action`] returns.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -51,7 +55,7 @@ pub(super) struct LinkStatus {
     pub(super) is_replaced: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Wait until this time, or for an event.
     Wait(Instant),
