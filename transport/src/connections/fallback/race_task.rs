@@ -84,7 +84,9 @@ impl<P: Protocol> RaceTask<P> {
                 }
             }
 
+            tracing::trace!(addr = %self.addr, ?event, "{}: carrier race", P::NAME);
             for action in race.handle(event, self.busy_history(), Instant::now()) {
+                tracing::trace!(addr = %self.addr, ?action, "{}: carrier race", P::NAME);
                 match action {
                     Action::DialFallback => fallback = Some(Box::pin(self.dial_fallback())),
                     Action::Report(refusal) => self.report(refusal),
