@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use chitchat::tunnel::{AcceptError, Acceptor, Target, TunnelError};
 use hyper::upgrade::Upgraded;
@@ -32,7 +32,9 @@ pub(crate) async fn accept(
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     request: Request,
 ) -> Response {
-    if !request.headers().contains_key("upgrade") {
+    let protocol = request.headers().get("upgrade");
+    let is_gossip = protocol.is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"chitchat"));
+    if !is_gossip || request.version() != Version::HTTP_11 {
         return (StatusCode::UPGRADE_REQUIRED, UPGRADE).into_response();
     }
 

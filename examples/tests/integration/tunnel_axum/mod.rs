@@ -37,8 +37,17 @@ async fn start(node_id: &str, tls: TlsConfig, seeds: &[SocketAddr]) -> (Chitchat
 
 /// Requests an upgrade, and returns the status of the response.
 async fn upgrade(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> u16 {
-    let request =
-        "GET /gossip HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: chitchat\r\n\r\n";
+    upgrade_to(stream, "HTTP/1.1", "chitchat").await
+}
+
+async fn upgrade_to(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    version: &str,
+    protocol: &str,
+) -> u16 {
+    let request = format!(
+        "GET /gossip {version}\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n\r\n"
+    );
     stream.write_all(request.as_bytes()).await.unwrap();
 
     let mut response = Vec::new();
@@ -58,4 +67,17 @@ async fn upgraded(addr: SocketAddr) -> TcpStream {
 #[test]
 fn the_transport_takes_under_50_lines() {
     assert!(include_str!("../../../tunnel_axum/gossip.rs").lines().count() < 50);
+}
+
+#[tokio::test]
+async fn only_an_upgrade_from_http_1_1_to_gossip_is_accepted() {
+    let tls = TlsConfig::from_secret(chitchat::tls::generate_secret().unwrap()).unwrap();
+    let (node, _) = start("web-0.prod", tls, &[]).await;
+
+    for (version, protocol, status) in
+        [("HTTP/1.1", "h2c", 426), ("HTTP/1.0", "chitchat", 426), ("HTTP/1.1", "Chitchat", 101)]
+    {
+        let mut stream = TcpStream::connect(node.local_addrs()[0]).await.unwrap();
+        assert_eq!(upgrade_to(&mut stream, version, protocol).await, status, "{protocol}");
+    }
 }
