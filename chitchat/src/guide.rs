@@ -14,5 +14,6 @@
 //! [page-transports]: crate#features
 //! [page-troubleshooting]: crate#further-reading
 //! [page-ttl]: crate::ChitchatHandle::set_with_ttl
+//! [page-tunnel]: crate#custom-transports
 //!
 #![doc = include_str!("guide.md")]

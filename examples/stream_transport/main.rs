@@ -1,5 +1,6 @@
 //! A cluster that gossips over WebSockets on the HTTP ports of its application, with mutual TLS. The
-//! transport is in `websocket/`. `inspect.rs` wraps it, and counts its messages.
+//! transport is in `websocket.rs`, and `routing.rs` shows how to use it behind a proxy. `inspect.rs`
+//! wraps it, and counts its messages.
 //!
 //! ```text
 //! cargo run --example stream_transport
@@ -9,6 +10,8 @@
 //! `docs/custom-transports.md` explains it, and `examples/tests` runs the conformance suite on it.
 
 mod inspect;
+#[allow(dead_code, reason = "this program runs without a proxy")]
+mod routing;
 mod websocket;
 
 use std::error::Error;
@@ -20,6 +23,7 @@ use axum::Router;
 use axum::routing::get;
 use axum::serve::ListenerExt;
 use chitchat::tls::ClusterCa;
+use chitchat::tunnel::TunnelTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -33,10 +37,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (ca, tally) = (ClusterCa::generate("stream-transport")?, Tally::default());
     let (mut nodes, start) = (Vec::<ChitchatHandle>::new(), Instant::now());
     for node_id in ["node-0", "node-1", "node-2"] {
-        let transport = websocket::transport(ca.issue(node_id)?.tls_config()?, None);
+        let tls = ca.issue(node_id)?.tls_config()?;
+        let transport = TunnelTransport::new(tls, |to| websocket::connect(to, None));
         let app = Router::new()
             .route("/", get("the application"))
-            .merge(websocket::router(transport.acceptor()));
+            .route("/chitchat", get(websocket::accept).with_state(transport.acceptor()));
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let addr = listener.local_addr()?;
         // Otherwise the kernel holds back short messages.

@@ -118,7 +118,8 @@ async fn a_peer_that_does_not_read_delays_nobody_else() {
 fn the_guide_quotes_the_example_exactly() {
     let source = concat!(
         include_str!("../../custom_transport/unix.rs"),
-        include_str!("../../stream_transport/websocket/mod.rs"),
+        include_str!("../../stream_transport/main.rs"),
+        include_str!("../../stream_transport/routing.rs"),
         include_str!("../../tunnel_axum/gossip.rs"),
         include_str!("../../tunnel_axum/main.rs"),
     );

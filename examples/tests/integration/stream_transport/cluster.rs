@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::inspect::{Inspected, Tally};
 use super::proxy::Proxy;
-use super::{ANY_PORT, TunnelTransport, serve, soon, transport_of, websocket};
+use super::{ANY_PORT, TunnelTransport, routing, serve, soon, transport_of};
 
 fn config(node_id: &str, listen: SocketAddr) -> ChitchatConfigBuilder {
     let builder = ChitchatConfig::builder("c", node_id);
@@ -45,7 +45,7 @@ async fn get(addr: SocketAddr, path: &str) -> String {
 
 fn behind(proxy: &Proxy, ca: &ClusterCa, node_id: &str) -> TunnelTransport {
     let identity = ca.issue(node_id).unwrap().tls_config().unwrap();
-    let transport = websocket::transport(identity, Some(format!("ws://{}/chitchat", proxy.addr)));
+    let transport = routing::all_at(format!("ws://{}/chitchat", proxy.addr), identity);
     proxy.routes.lock().unwrap().insert(node_id.to_owned(), serve(&transport, ANY_PORT));
     transport
 }
@@ -77,7 +77,7 @@ async fn a_cluster_shares_its_ports_with_the_application() {
 async fn a_cluster_forms_if_all_nodes_and_the_seed_have_the_address_of_a_proxy() {
     let (ca, proxy) = (ClusterCa::generate("c").unwrap(), Proxy::start().await);
     let mut nodes = Vec::new();
-    for node_id in ["a", "b & c/?#", "größe", "..", "e"] {
+    for node_id in ["web-0.prod_a~", "b & c/?#", "größe", "..", "e"] {
         let config = config(node_id, proxy.addr).seeds([proxy.addr]).build().unwrap();
         nodes.push(chitchat::spawn(config, behind(&proxy, &ca, node_id)).await.unwrap());
     }

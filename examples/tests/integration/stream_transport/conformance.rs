@@ -1,10 +1,12 @@
 //! Runs the conformance suite on the transport, inside the wrapper.
 
+use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use chitchat::tls::ClusterCa;
 use chitchat::transport::conformance::ConformanceFactory;
+use chitchat_test_support::ports::reserved_addr;
 use futures_util::{SinkExt, StreamExt};
 use tokio_tungstenite::tungstenite::Message;
 
@@ -27,6 +29,10 @@ impl ConformanceFactory for OverWebSockets {
         Some(serve(&transport.inner, addr))
     }
 
+    fn reports_refusals(&self) -> bool {
+        true
+    }
+
     fn reports_unreachable(&self) -> bool {
         true
     }
@@ -36,6 +42,10 @@ impl ConformanceFactory for OverWebSockets {
         let addr = listener.local_addr().ok();
         self.black_holes.lock().unwrap().push(listener);
         addr
+    }
+
+    fn dead_addr(&self) -> Option<(SocketAddr, Box<dyn Any + Send>)> {
+        Some((reserved_addr(), Box::new(())))
     }
 
     /// 4 MiB to send, 16 MiB received, and the kernel's buffers on both sides.

@@ -11,9 +11,11 @@ use chitchat::transport::{
     TransportSender,
 };
 use chitchat_test_support::clock::in_virtual_time;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpListener;
 
 use super::inspect::{Inspected, Tally};
-use super::{ANY_PORT, serve, soon, transport_of, websocket};
+use super::{ANY_PORT, direct, routing, serve, soon, transport_of};
 
 struct Peer {
     sender: ConnectionSender,
@@ -22,7 +24,7 @@ struct Peer {
 
 impl Peer {
     async fn open(cluster_id: &str, node_id: &str, identity: TlsConfig) -> Peer {
-        let transport = websocket::transport(identity, None);
+        let transport = direct(identity);
         let options = OpenOptions::new(cluster_id, node_id, vec![serve(&transport, ANY_PORT)]);
         let (sender, inbox) = transport.open(options).await.unwrap();
         Peer { sender, inbox }
@@ -146,6 +148,29 @@ async fn a_revocation_closes_the_connection_and_the_peer_learns_why() {
     identity.update(of_bob.material().with_crls(vec![list.der().clone()])).unwrap();
     let report = alice.report().await;
     assert!(format!("{report:?}").contains("certificate revoked"), "{report:?}");
+}
+
+#[tokio::test]
+async fn a_seed_is_dialled_by_name_and_a_member_by_address() {
+    let ingress = TcpListener::bind(ANY_PORT).await.unwrap();
+    let member = TcpListener::bind(ANY_PORT).await.unwrap();
+    let [ingress_addr, member_addr] = [&ingress, &member].map(|it| it.local_addr().unwrap());
+    let name = format!("localhost:{}", ingress_addr.port());
+
+    let tls = TlsConfig::from_secret(chitchat::tls::generate_secret().unwrap()).unwrap();
+    let transport = routing::seed_at(format!("ws://{name}/chitchat"), tls);
+    let options = OpenOptions::new("c", "web-0.prod", vec!["0.0.0.0:8080".parse().unwrap()]);
+    let (sender, _inbox) = transport.open(options).await.unwrap();
+
+    for (to, server, host) in [
+        (Destination::addr(ingress_addr), ingress, name),
+        (Destination::node("web-1.prod", [member_addr]), member, member_addr.to_string()),
+    ] {
+        sender.send(&to, Bytes::new()).unwrap();
+        let (stream, _) = soon("a dial", server.accept()).await.unwrap();
+        let mut lines = BufReader::new(stream).lines();
+        while lines.next_line().await.unwrap().expect("the header") != format!("Host: {host}") {}
+    }
 }
 
 #[tokio::test]

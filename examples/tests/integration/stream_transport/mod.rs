@@ -9,12 +9,16 @@ mod inspect;
 mod kinds;
 mod nginx;
 mod proxy;
-#[path = "../../../stream_transport/websocket/mod.rs"]
+#[path = "../../../stream_transport/routing.rs"]
+mod routing;
+#[path = "../../../stream_transport/websocket.rs"]
 mod websocket;
 
 use std::net::SocketAddr;
 
-use chitchat::tls::ClusterCa;
+use axum::Router;
+use axum::routing::get;
+use chitchat::tls::{ClusterCa, TlsConfig};
 use chitchat::tunnel::TunnelTransport;
 use chitchat_test_support::wait::soon;
 
@@ -22,9 +26,14 @@ use crate::server::{self, ANY_PORT};
 
 /// Starts an application's server with the transport's route, and returns its address.
 fn serve(transport: &TunnelTransport, addr: impl std::net::ToSocketAddrs) -> SocketAddr {
-    server::serve(websocket::router(transport.acceptor()), addr)
+    let accept = get(websocket::accept).with_state(transport.acceptor());
+    server::serve(Router::new().route("/chitchat", accept), addr)
+}
+
+fn direct(tls: TlsConfig) -> TunnelTransport {
+    TunnelTransport::new(tls, |to| websocket::connect(to, None))
 }
 
 fn transport_of(ca: &ClusterCa, node_id: &str) -> TunnelTransport {
-    websocket::transport(ca.issue(node_id).unwrap().tls_config().unwrap(), None)
+    direct(ca.issue(node_id).unwrap().tls_config().unwrap())
 }

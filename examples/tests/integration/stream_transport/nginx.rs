@@ -18,11 +18,14 @@ use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{block_until, until};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-use super::{ANY_PORT, serve, websocket};
+use super::{ANY_PORT, routing, serve};
 
 /// The nodes in the manual's configuration.
-const NODES: [(&str, &str); 3] =
-    [("alpha", "10.0.0.1:8080"), ("beta", "10.0.0.2:8080"), ("gamma", "10.0.0.3:8080")];
+const NODES: [(&str, &str); 3] = [
+    ("web-0.prod", "10.0.0.1:8080"),
+    ("web-1.prod", "10.0.0.2:8080"),
+    ("web-2.prod", "10.0.0.3:8080"),
+];
 
 struct Node {
     process: Running,
@@ -104,6 +107,10 @@ fn a_cluster_behind_nginx_survives_its_restart() {
 
     let _nginx = start_nginx(directory.path(), proxy);
     run_on_all(&mut nodes, "exchange 3000");
+
+    // The seed's connections can carry a small cluster, even if the map matches no id.
+    let errors = fs::read_to_string(directory.path().join("error.log")).unwrap();
+    assert!(!errors.contains("invalid URL prefix"), "{errors}");
 }
 
 /// A node that tolerates silence, so that only a refusal could make it suspect a peer.
@@ -113,10 +120,10 @@ async fn node_process() {
     let [node_id, secret, proxy] =
         ["NODE_ID", "SECRET", "PROXY"].map(|name| env::var(name).unwrap());
     let tls = TlsConfig::from_secret(secret).unwrap();
-    let transport = websocket::transport(tls, Some(format!("ws://{proxy}/chitchat")));
+    let transport = routing::all_at(format!("ws://{proxy}/chitchat"), tls);
     let addr = serve(&transport, ANY_PORT);
     let config = ChitchatConfig::builder("c", node_id)
-        .listen([addr])
+        .listen([format!("0.0.0.0:{}", addr.port())])
         .seeds([proxy])
         .gossip_interval(Duration::from_millis(200))
         .phi_threshold(TOLERANT_PHI);
