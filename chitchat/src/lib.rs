@@ -53,7 +53,8 @@
 //! # Transports
 //!
 //! You choose a transport by passing it to [`spawn`]. All nodes in a cluster must use the same one,
-//! except that `auto` also works with `quic` and `tcp-tls`. Every transport supports IPv4 and IPv6.
+//! except that `auto` also works with `quic` and `tcp-tls`, and a tunnel over bare TCP with
+//! `tcp-tls`. Every transport supports IPv4 and IPv6.
 //!
 //! | Transport | Feature | Use it for |
 //! | --- | --- | --- |
@@ -90,7 +91,7 @@
 //!         .seeds(["seed.example.org:7280"])
 //!         .build()?;
 //!     let node = chitchat::spawn(config, QuicTransport::new(identity)).await?;
-//!     node.joined().await?;
+//!     node.synced().await?;
 //!     Ok(())
 //! }
 //! # #[cfg(not(feature = "quic"))]
@@ -144,7 +145,8 @@
 //! | follow the decoded values of the live nodes, such as their endpoints | [`watch_key`](ChitchatHandle::watch_key), [`watch_prefix`](ChitchatHandle::watch_prefix) |
 //! | react when anything else that you derive from the snapshot changes | [`watch`](ChitchatHandle::watch) |
 //! | assign keys or a leader role to nodes | [`rank`] |
-//! | react when nodes come and go | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
+//! | react when a node joins, fails or leaves | [`events`](ChitchatHandle::events) |
+//! | follow the set of live nodes | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
 //! | react to any change | [`watcher`](ChitchatHandle::watcher) |
 //! | react to key changes | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to run a callback |
 //! | send a message to all nodes | [`broadcast`](ChitchatHandle::broadcast), [`broadcasts`](ChitchatHandle::broadcasts) |
@@ -201,8 +203,9 @@
 //! # Logging
 //!
 //! The library logs through `tracing`, in a span named `chitchat` with a `node_id` field. It logs
-//! one line per state change. Local failures and invalid messages are summarised at most once a
-//! minute, and individual messages are only logged at the `debug` and `trace` levels.
+//! changes in membership, but not writes to keys. Similar lines are rate-limited, so use
+//! [`events`](ChitchatHandle::events) if you need every change. Individual messages are only logged
+//! at the `debug` and `trace` levels.
 //!
 //! # Further reading
 //!
