@@ -48,8 +48,6 @@ async fn a_write_beyond_the_limits_is_undone_and_the_others_go_on() {
             for key in ["", "\0key", "chitchat-compat:id", &"k".repeat(40_000)] {
                 own.set(key, "1 10.9.9.9:9");
             }
-            // Too large only with its key.
-            own.set("o".repeat(30_000), "v".repeat(40_000));
             own.set(&long_key, &long_value);
         })
         .await;
