@@ -51,6 +51,7 @@ pub(super) struct Facts<'a> {
     /// The time since the start, without pauses of this process: those have no gossip rounds.
     pub(super) time_awake: Duration,
     pub(super) has_expired: bool,
+    pub(super) has_address_warning: bool,
     pub(super) local_addrs: &'a [SocketAddr],
     pub(super) transport: TransportStats,
 }
@@ -83,6 +84,7 @@ impl Facts<'_> {
             busy_seed: checkup.rejections.busy_seed(),
             time_awake: checkup.since.elapsed().min(interval.saturating_mul(rounds)),
             has_expired: expires_at.is_some_and(|at| at < SystemTime::now()),
+            has_address_warning: !stats.address_warnings.is_empty(),
             local_addrs: node.local_addrs(),
             transport: stats.transport,
         }

@@ -227,8 +227,13 @@ impl Facts<'_> {
         }
 
         let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
+        let first_step = if self.has_address_warning {
+            "see this node's warning about `listen` or `advertise`; if those are right, "
+        } else {
+            ""
+        };
         let remedy = &format!(
-            "check that a seed is running, with the same transport and cluster id, and that {}",
+            "{first_step}check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)
         );
         let finding = if self.time_awake < ALONE_AFTER {

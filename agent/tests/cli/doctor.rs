@@ -80,6 +80,20 @@ fn the_log_the_check_and_the_doctor_warn_about_wrong_addresses() {
     }
 }
 
+#[test]
+fn a_node_without_peers_points_to_its_wrong_address_before_the_firewall() {
+    let silent_seed = std::net::UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let seed = silent_seed.local_addr().expect("an address");
+    let settings = format!("listen = '127.0.0.1:0'\nadvertise = '127.0.0.1'\nseeds = '{seed}'");
+    let host = Host::new(&settings, IssueOptions::new("a"));
+    let config = host.path().join("chitchat.toml");
+    let _agent = Running::start(chitchat(["agent", "--config"]).arg(&config));
+
+    let socket = host.path().join("admin.sock");
+    let advice = "warning about `listen` or `advertise`";
+    until_found(advice, || findings(&["--socket", socket.to_str().expect("text")]));
+}
+
 /// Faults and warnings, one per line.
 pub(crate) fn findings(args: &[&str]) -> String {
     let ended = run(chitchat(["doctor", "--json"]).args(args));
