@@ -147,6 +147,12 @@ fn values_of_a_megabyte_cross_a_slow_link_once() {
     }
 }
 
+/// The first windows pass this link promptly, so only the progress of the streams reveals it.
+#[test]
+fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
+    Case { slow: Slow::Writer, kbit: 100_000, values: 1, ..USUAL }.check(1);
+}
+
 #[test]
 fn any_state_crosses_any_link_at_about_its_rate() {
     for_seeds(40, |seed| Case::random(seed).check(seed));

@@ -69,6 +69,11 @@ impl Delivery {
         self.age(now) > prompt_time(self.expected, self.round_trip) * 2 + OVERDUE_MARGIN
     }
 
+    /// Returns whether this is a stream whose receipt can no longer be prompt.
+    pub(super) fn is_late_stream(&self, now: Timestamp) -> bool {
+        self.window.is_some() && self.age(now) > prompt_time(self.expected, self.round_trip)
+    }
+
     /// Returns whether this is a stream whose first part should have been confirmed by now.
     pub(super) fn lacks_first_credit(&self, now: Timestamp) -> bool {
         let is_unconfirmed = self.window.is_some() && self.confirmed() == 0;
