@@ -90,6 +90,24 @@ fn without_certificates_a_stream_is_only_pushed_along_a_validated_path() {
 }
 
 #[test]
+fn without_certificates_a_stream_from_another_address_gets_no_credit() {
+    for (sender, gets_credit) in [(0, true), (9, false)] {
+        let mut sim = distant_network();
+        sim.ca = None;
+        let mut sim = settled(sim, 2);
+        sim.tap = Some(Vec::new());
+        sim.set(0, "key", &text_of(LEN, 0));
+        sim.run_for(MS);
+
+        let sender = Sim::addr_of(sender);
+        for part in sim.tap.replace(Vec::new()).unwrap().iter().filter(|sent| is_bulk(sent)) {
+            sim.inject(1, sender, &part.bytes);
+        }
+        assert_eq!(sim.tap.iter().flatten().any(|sent| sent.to == sender), gets_credit);
+    }
+}
+
+#[test]
 fn nothing_is_pushed_to_another_site() {
     let flights = first_flights(&mut settled(two_sites(3), 6), 0);
     assert!(flights[1] > 0 && flights[2] > 0, "{flights:?}");
