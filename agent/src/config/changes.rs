@@ -84,7 +84,8 @@ impl Config {
 impl Values {
     /// The names of settings that differ, regardless of origin and spelling. Ignores key-values.
     fn differences(&self, other: &Values) -> impl Iterator<Item = &'static str> {
-        let changed = SETTINGS.iter().filter(|it| self.canonical(it) != other.canonical(it));
+        let changed =
+            SETTINGS.iter().filter(|setting| self.canonical(setting) != other.canonical(setting));
         changed.map(|setting| setting.name)
     }
 
@@ -97,9 +98,9 @@ impl Values {
                 self.paths(setting.name).into_iter().map(canonical_path).collect()
             }
             // Settings that the transport does not use may be invalid.
-            _ => {
-                texts.map(|it| canonical_text(setting, it).unwrap_or_else(|_| it.clone())).collect()
-            }
+            _ => texts
+                .map(|text| canonical_text(setting, text).unwrap_or_else(|_| text.clone()))
+                .collect(),
         };
 
         // Addresses are listed by preference, but other lists are sets.

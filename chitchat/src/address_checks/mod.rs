@@ -95,7 +95,8 @@ impl AddressChecks {
                 has_port && !addr.ip().is_loopback() && host_has(addr.ip())
             };
             let is_foreign = !advertise.iter().all(is_own_socket);
-            let is_translated = families.iter().flatten().any(|it| it.masqueraded_as.is_some());
+            let is_translated =
+                families.iter().flatten().any(|family| family.masqueraded_as.is_some());
             let is_shared = self.unreachable.shares_own_address();
             self.unreachable.log(is_foreign || (is_translated && is_shared), now);
             warnings.push(summary);

@@ -107,7 +107,7 @@ mod tests {
     /// Returns the warnings for the sockets, `advertise` and seeds of a node on host 10.0.0.2.
     fn warnings(lists: [&str; 3], may_have_peers: bool) -> Vec<String> {
         let [sockets, advertise, seeds] = &lists
-            .map(|list| Vec::from_iter(list.split_whitespace().map(|it| it.parse().unwrap())));
+            .map(|list| Vec::from_iter(list.split_whitespace().map(|addr| addr.parse().unwrap())));
         Settings { sockets, advertise, seeds, may_have_peers }
             .warnings(|ip| ip == IpAddr::from([10, 0, 0, 2]))
     }

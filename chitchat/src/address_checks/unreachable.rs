@@ -119,7 +119,8 @@ impl Unreachable {
                 continue;
             }
 
-            let ongoing = earlier.remove(node_id).filter(|it| it.is_ongoing(state, heard_at));
+            let ongoing =
+                earlier.remove(node_id).filter(|silence| silence.is_ongoing(state, heard_at));
             let mut silence = ongoing.unwrap_or_else(|| Silence::new(state, now));
             silence.update(asked_at, now - health.silence, now);
             self.silent.insert(node_id.clone(), silence);
@@ -148,9 +149,13 @@ impl Unreachable {
     pub(super) fn log(&mut self, doubts_own_address: bool, now: Timestamp) {
         let floor = if doubts_own_address { Severity::Warning } else { Severity::Info };
         let severity_of = |silence: &Silence| silence.severity.max(floor);
-        let new: Vec<_> =
-            self.members().filter(|(_, it)| it.logged < Some(severity_of(it))).collect();
-        let Some(severity) = new.iter().map(|(_, it)| severity_of(it)).max() else { return };
+        let new: Vec<_> = self
+            .members()
+            .filter(|(_, silence)| silence.logged < Some(severity_of(silence)))
+            .collect();
+        let Some(severity) = new.iter().map(|(_, silence)| severity_of(silence)).max() else {
+            return;
+        };
         if now < self.paces[severity as usize].next_at {
             return;
         }
@@ -172,7 +177,8 @@ impl Unreachable {
 fn list(mut members: Vec<(&NodeId, &Silence)>) -> String {
     members.sort_by_key(|(_, silence)| Reverse(silence.severity));
     let named = members.iter().take(MAX_NAMED);
-    let mut items: Vec<_> = named.map(|(id, it)| format!("{id} at {}", it.describe())).collect();
+    let mut items: Vec<_> =
+        named.map(|(id, silence)| format!("{id} at {}", silence.describe())).collect();
     if members.len() > MAX_NAMED {
         items.push(format!("and {} more", members.len() - MAX_NAMED));
     }
