@@ -172,3 +172,19 @@ fn many_joiners_do_not_get_a_seed_on_a_slow_uplink_marked_dead() {
     sim.run_rounds(10);
     expect_no_false_death(&sim, "joiners");
 }
+
+#[test]
+fn over_tcp_or_a_short_path_a_push_sends_no_more_than_a_pull_would() {
+    for (is_multiplexed, one_way) in [(false, 25 * MS), (true, 2 * MS)] {
+        let mut sim = network(1, true);
+        sim.links.is_multiplexed = is_multiplexed;
+        sim.links.delay = one_way..one_way + MS / 10;
+        let mut sim = settled(sim, 2);
+        first_flights(&mut sim, 0);
+
+        // No credit arrives during the measurement.
+        sim.stop_for(1, 50 * MS);
+        let kilobytes = first_flights(&mut sim, 1)[1];
+        assert!((8..=16).contains(&kilobytes), "{kilobytes} KB, multiplexed: {is_multiplexed}");
+    }
+}
