@@ -16,6 +16,8 @@ pub struct Bottleneck {
     kbit_per_second: u64,
     /// The queue is full if a new packet would wait for longer.
     queue: Duration,
+    /// How much idle time the link can save up, to send a burst without delay.
+    max_saved: Duration,
     /// When the last packet of the queue leaves.
     free_at: Timestamp,
     /// Bytes that have passed, with their headers.
@@ -25,7 +27,13 @@ pub struct Bottleneck {
 impl Bottleneck {
     /// A link with this rate, whose queue holds what it can carry in this time.
     pub fn new(kbit_per_second: u64, queue: Duration) -> Bottleneck {
-        Bottleneck { kbit_per_second, queue, free_at: Timestamp::MIN, carried: 0 }
+        let max_saved = Duration::ZERO;
+        Bottleneck { kbit_per_second, queue, max_saved, free_at: Timestamp::MIN, carried: 0 }
+    }
+
+    /// Turns the link into a token bucket, which lets this many bytes pass after an idle period.
+    pub fn with_burst(self, bytes: usize) -> Bottleneck {
+        Bottleneck { max_saved: self.time_for(bytes), ..self }
     }
 
     /// How long the link needs for so many bytes.
@@ -41,7 +49,7 @@ impl Bottleneck {
     /// Queues a packet, and returns how long it takes until it has left.
     pub(crate) fn enqueue(&mut self, len: usize, now: Timestamp) -> Duration {
         self.carried += (len + HEADERS) as u64;
-        self.free_at = self.free_at.max(now) + self.time_for(len + HEADERS);
+        self.free_at = self.free_at.max(now - self.max_saved) + self.time_for(len + HEADERS);
         self.free_at.since(now)
     }
 }
