@@ -188,3 +188,17 @@ fn over_tcp_or_a_short_path_a_push_sends_no_more_than_a_pull_would() {
         assert!((8..=16).contains(&kilobytes), "{kilobytes} KB, multiplexed: {is_multiplexed}");
     }
 }
+
+#[test]
+fn a_prompt_receipt_does_not_count_for_another_path() {
+    let mut sim = settled(distant_network(), 2);
+    let addr = Sim::addr_of(1);
+    sim.set_addrs(1, vec![Sim::addr_of(9)]);
+    sim.run_rounds(30);
+    first_flights(&mut sim, 0);
+
+    sim.set_addrs(1, vec![addr]);
+    sim.run_rounds(30);
+    let kilobytes = [1, 2].map(|seed| first_flights(&mut sim, seed)[1]);
+    assert!(matches!(kilobytes, [32..=34, 95..110]), "{kilobytes:?}");
+}

@@ -10,7 +10,7 @@ use crate::tuning::{COLD_BUDGET, MIN_FIRST_WINDOW};
 pub(crate) enum LastDelivery {
     /// There has been none.
     None,
-    /// The member has confirmed this many bytes promptly.
+    /// The member has confirmed this many bytes promptly on its current path.
     Prompt(usize),
     /// Its receipt was late, or has not arrived.
     Late,
@@ -21,6 +21,11 @@ pub(crate) enum LastDelivery {
 impl LastDelivery {
     pub(crate) fn was_prompt(self) -> bool {
         matches!(self, LastDelivery::Prompt(_))
+    }
+
+    /// Discards the confirmed size, because a new path may be slower.
+    pub(crate) fn on_new_path(self) -> LastDelivery {
+        if self.was_prompt() { LastDelivery::Prompt(0) } else { self }
     }
 
     /// Returns the maximum first window of a pushed stream, in bytes.
