@@ -29,9 +29,13 @@ const BURST: &str = "writers=0 rate=200 warm=0";
 fn assert_recovery(loads: &[&str], disturbance: &str, seconds: u32) {
     let mut complaints = String::new();
     for load in loads {
-        let undisturbed = measure(&format!("{load} warm=6 secs=6"), &SEEDS[..1]);
+        // Concurrent large writes take longer if one writer happens to be the other's relay, and a
+        // disturbance changes the relays. A single cluster would only measure that coincidence.
+        let seeds = if *load == DISTANT_LARGE_VALUES { &SEEDS[..] } else { &SEEDS[..1] };
+
+        let undisturbed = measure(&format!("{load} warm=6 secs=6"), seeds);
         let line = format!("{load} secs=0 > warm=7 {disturbance} > warm={seconds} secs=6");
-        let recovered = measure(&line, &SEEDS[..1]);
+        let recovered = measure(&line, seeds);
         let worse = recovered.worse_than(&undisturbed).join(", ");
         if !worse.is_empty() {
             complaints += &format!("\n{undisturbed}\n{recovered}  worse: {worse}\n");
