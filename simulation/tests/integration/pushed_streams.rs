@@ -202,3 +202,22 @@ fn a_prompt_receipt_does_not_count_for_another_path() {
     let kilobytes = [1, 2].map(|seed| first_flights(&mut sim, seed)[1]);
     assert!(matches!(kilobytes, [32..=34, 95..110]), "{kilobytes:?}");
 }
+
+/// Larger bursts and slower links are a known limit; see `docs/operating.md`.
+#[test]
+fn a_first_write_behind_a_traffic_shaper_does_not_get_its_writer_marked_dead() {
+    for (kbit, burst_kib) in [(400, 32), (1_000, 64)] {
+        for (seed, len) in (0..).zip([30_000, LEN, 2 * LEN, 3 * LEN, 4 * LEN]) {
+            let mut sim = settled(distant_network(), 8);
+            let shaper = Bottleneck::new(kbit, 30_000 * MS).with_burst(burst_kib << 10);
+            sim.links.uplinks.insert(0, shaper);
+
+            // Each write meets another phase of the gossip rounds.
+            sim.run_for(100 * seed * MS);
+            sim.set(0, "key", &text_of(len, seed.into()));
+            sim.expect_within(60, "all have the write", Sim::all_equal);
+            sim.run_rounds(10);
+            expect_no_false_death(&sim, (kbit, burst_kib, len));
+        }
+    }
+}

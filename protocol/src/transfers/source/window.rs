@@ -22,6 +22,11 @@ use crate::tuning::{MIN_FIRST_WINDOW, MIN_STREAM_AGE, look_ahead, push_window};
 /// smaller window would stall.
 const MIN_CREDIT_DIVISOR: usize = 4;
 
+/// Returns the smallest window that keeps a stream going after its reader's `latest` credit.
+pub(super) fn min_window(latest: &Request) -> usize {
+    latest.window.bytes() / MIN_CREDIT_DIVISOR
+}
+
 /// The window of one stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EarnedWindow {
@@ -86,7 +91,7 @@ impl EarnedWindow {
 
         let Request { round_trip, is_multiplexed, .. } = *latest;
         let credit = latest.window.bytes();
-        let min = if is_leader { credit } else { credit / MIN_CREDIT_DIVISOR };
+        let min = if is_leader { credit } else { min_window(latest) };
 
         // A reader that pulls may be about to switch to a nearer source, which would waste whatever
         // is in flight.

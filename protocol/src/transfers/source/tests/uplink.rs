@@ -1,7 +1,9 @@
 //! What credits and receipts, and their absence, allow a source to send (rules T5, T8 and T9).
 
 use super::*;
-use crate::tuning::{COLD_BUDGET, MAX_LIGHT_LEN, MIN_FIRST_WINDOW, WARM_BUDGET, WARM_PERIOD};
+use crate::tuning::{
+    COLD_BUDGET, INITIAL_WINDOW, MAX_LIGHT_LEN, MIN_FIRST_WINDOW, WARM_BUDGET, WARM_PERIOD,
+};
 
 const LEN: usize = 100_000;
 const FAR: Duration = Duration::from_millis(50);
@@ -31,6 +33,26 @@ impl Fixture {
         let window = self.source.replies.back().unwrap().window;
         self.drain();
         window
+    }
+
+    /// Pushes streams to a group, and handles their first credits. Returns the sum of the windows.
+    fn confirm_first_windows(&mut self) -> usize {
+        let readers = ["leader", "b", "c", "d", "e", "f", "g"];
+        let windows = readers.map(|reader| self.push(reader));
+
+        self.wait(FAR);
+        for reader in readers {
+            let (window, is_multiplexed) = (Window::new(MIN_CREDIT), true);
+            let credit = Request { window, is_multiplexed, ..self.distant(reader, credit(4)) };
+            self.source.handle(&self.log, credit, self.now);
+        }
+        windows.iter().sum()
+    }
+
+    /// Sends everything that is allowed now, and returns the size of the values in it.
+    fn drain_bytes(&mut self) -> usize {
+        let batches = std::iter::from_fn(|| self.source.poll(&self.log, self.now));
+        batches.flat_map(|batch| batch.messages).map(|bytes| value_len(&bytes)).sum()
     }
 
     fn wait(&mut self, time: Duration) {
@@ -74,17 +96,20 @@ fn all_streams_together_send_about_twice_what_has_been_confirmed() {
     fixture.deliver("long ago", FAR);
     fixture.wait(WARM_PERIOD);
 
-    let readers = ["a", "b", "c", "d", "e", "f", "g"];
-    let confirmed: usize = readers.map(|reader| fixture.push(reader)).iter().sum();
-    fixture.wait(FAR);
-    for reader in readers {
-        fixture.source.handle(&fixture.log, fixture.distant(reader, credit(4)), fixture.now);
-    }
-
-    let sent = std::iter::from_fn(|| fixture.source.poll(&fixture.log, fixture.now));
-    let sent: usize = sent.flat_map(|batch| batch.messages).map(|bytes| value_len(&bytes)).sum();
+    let confirmed = fixture.confirm_first_windows();
+    let sent = fixture.drain_bytes();
     assert!((confirmed * 3 / 2..confirmed * 5 / 2).contains(&sent), "{sent} after {confirmed}");
     assert_eq!(fixture.source.unsent(), 0);
+}
+
+#[test]
+fn streams_that_were_held_back_lose_their_windows_on_a_slow_uplink() {
+    let mut fixture = Fixture::new("source", LEN);
+    fixture.confirm_first_windows();
+    fixture.drain();
+
+    fixture.wait(8 * FAR);
+    assert!(fixture.source.replies.iter().all(|reply| reply.window < INITIAL_WINDOW));
 }
 
 #[test]
