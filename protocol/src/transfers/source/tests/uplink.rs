@@ -42,8 +42,11 @@ impl Fixture {
 
         self.wait(FAR);
         for reader in readers {
-            let (window, is_multiplexed) = (Window::new(MIN_CREDIT), true);
-            let credit = Request { window, is_multiplexed, ..self.distant(reader, credit(4)) };
+            let credit = Request {
+                window: Window::new(MIN_CREDIT),
+                is_multiplexed: true,
+                ..self.distant(reader, credit(4))
+            };
             self.source.handle(&self.log, credit, self.now);
         }
         windows.iter().sum()
