@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.11 .
-          image: chitchat:0.1.11
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.12 .
+          image: chitchat:0.1.12
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
