@@ -3,6 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -39,14 +40,17 @@ pub(super) struct Listeners {
     http: Option<TcpListener>,
 }
 
-/// Removes the socket file on drop. Drop it before its listener: once that is closed, another agent
-/// may create its own there.
-struct SocketFile(PathBuf);
+/// Removes the socket file on drop.
+pub(super) struct SocketFile {
+    path: PathBuf,
+    /// Once the listener is closed, another agent may create its own socket at this path.
+    _listener: OwnedFd,
+}
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
         // The file may already be gone.
-        let _ = fs::remove_file(&self.0);
+        let _ = fs::remove_file(&self.path);
     }
 }
 
@@ -63,7 +67,9 @@ impl Listeners {
                 path.display()
             )),
         })?;
-        let file = SocketFile(path.clone());
+        let listener = socket.as_fd().try_clone_to_owned().map_err(Failure::failed)?;
+        let file = SocketFile { path: path.clone(), _listener: listener };
+
         let http = match config.http {
             None => None,
             Some(addr) => {
@@ -169,6 +175,13 @@ impl Served {
         drop(self.file);
         drop(self.ending);
         self.servers.join_all().await;
+    }
+
+    /// Like [`end`](Self::end), but leaves the removal of the socket to the caller.
+    pub(super) async fn end_keeping_socket(self) -> SocketFile {
+        drop(self.ending);
+        self.servers.join_all().await;
+        self.file
     }
 }
 

@@ -4,6 +4,7 @@ mod admin;
 mod check;
 mod condition;
 mod credentials;
+mod handover;
 mod http;
 mod journal;
 mod log;
@@ -73,13 +74,18 @@ fn load(args: &Args) -> Result<Config, Failure> {
 
 fn load_and_run(args: &Args) -> Result<(), Failure> {
     let mut log_format = None;
+    let mut handover = None;
     let ended = block_on_with_node_thread(async |node_thread| {
         // An early SIGHUP would kill the process. The other signals should, while a file hangs.
         let hang_up = signal(SignalKind::hangup()).map_err(Failure::failed)?;
         let config = load(args)?;
         log_format = Some(config.log_format);
-        run::run(config, args, hang_up, node_thread).await
+        handover = run::run(config, args, hang_up, node_thread).await?;
+        Ok(())
     });
+    if let Some(handover) = handover {
+        handover.finish();
+    }
 
     let salvage = || LogFormat::salvage(args.config.as_deref(), &args.flags);
     ended.map_err(|failure| report(failure, log_format.unwrap_or_else(salvage)))

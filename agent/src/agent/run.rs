@@ -16,6 +16,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::admin::{Listeners, announce_metrics, full_access};
 use super::condition::{MAX_START, Reporter};
 use super::credentials::Credentials;
+use super::handover::Handover;
 use super::log::Log;
 use super::progress::Progress;
 use super::reload::{Reloader, Stored, log_warnings};
@@ -26,7 +27,7 @@ use crate::exit::Failure;
 use crate::output::{self, Style};
 use crate::runtime::first_panic;
 use crate::state::State;
-use crate::{demo, doctor};
+use crate::{demo, doctor, platform};
 
 /// Printed when the node has started.
 #[derive(Serialize)]
@@ -82,12 +83,13 @@ pub(super) async fn run(
     args: &Args,
     hang_up: Signal,
     node_thread: &Handle,
-) -> Result<(), Failure> {
+) -> Result<Option<Handover>, Failure> {
     let start_deadline = tokio::time::Instant::now() + MAX_START;
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
 
     let mut state = config.state_dir.as_ref().map(|path| State::open(path, &config)).transpose()?;
+    let state_lock = state.as_ref().map(|state| state.lock.clone());
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
@@ -97,7 +99,7 @@ pub(super) async fn run(
     let node = tokio::select! {
         started = start(&config, state.as_mut(), &mut credentials, node_thread) => started?,
         // The start may wait for a tentative address.
-        () = signals.end() => return Ok(()),
+        () = signals.end() => return Ok(None),
     };
 
     let mut tasks = JoinSet::new();
@@ -156,6 +158,7 @@ pub(super) async fn run(
 
     reporter.abort();
     service::stopping();
+    let may_kill_client = matches!(end, End::Left) && platform::is_in_container();
     let ended = match end {
         End::Closed(reason) => Err(Failure::failed(format!("the node has stopped: {reason}"))),
         End::Panicked(panic) => Err(Failure::failed(format!("{panic}; report this bug"))),
@@ -173,8 +176,13 @@ pub(super) async fn run(
             }
         }
     };
+
+    if may_kill_client {
+        let socket = served.end_keeping_socket().await;
+        return ended.map(|()| Some(Handover { socket, state_lock }));
+    }
     served.end().await;
-    ended
+    ended.map(|()| None)
 }
 
 /// Spawns the task that keeps the stored peers up to date, and returns the handles for reloads.

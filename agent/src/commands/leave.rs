@@ -5,19 +5,20 @@ use std::time::Duration;
 use chitchat_admin::api::Left;
 use clap::Args;
 use hyper::Method;
-use rustix::process::{Pid, getppid};
-use tokio::time::timeout;
+use rustix::process::Pid;
+use tokio::time::{sleep, timeout};
 
-use crate::client::{Client, Target};
+use crate::client::{Client, SocketId, Target};
 use crate::exit::Failure;
 use crate::{output, platform};
 
 /// The process behind the socket may keep running, if it is a proxy or embeds the node.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Leave the cluster gracefully and stop the agent.
 ///
-/// Waits up to 5s for the agent to exit, so that another one can start immediately.
+/// Waits up to 5s for the agent to stop, so that another one can start immediately.
 #[derive(Args)]
 pub(crate) struct LeaveArgs {
     /// Print JSON.
@@ -29,20 +30,28 @@ pub(crate) struct LeaveArgs {
 
 pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
     let client = Client::new(&args.target);
+    let socket = client.socket_id();
     let (left, agent) = client.request_with_pid(Method::POST, "/v1/leave", String::new()).await?;
     let printed = print(&left, args.json);
 
-    if let Some(agent) = agent.filter(|agent| !may_die_with(*agent)) {
+    // If the agent is its container's first process, no other one can start there.
+    if let Some(agent) = agent.filter(|agent| !agent.is_init()) {
         // The node has left either way.
-        let _ = timeout(EXIT_TIMEOUT, platform::process_exit(agent)).await;
+        let _ = timeout(EXIT_TIMEOUT, stopped(agent, &client, socket)).await;
     }
     printed
 }
 
-/// The exit of a container's agent kills the other processes in it, which would make this command
-/// fail. Under `docker exec`, the parent is outside the container.
-fn may_die_with(agent: Pid) -> bool {
-    agent.is_init() || getppid().is_none()
+/// Waits until the agent has released its ports and its state directory.
+async fn stopped(agent: Pid, client: &Client, socket: Option<SocketId>) {
+    if !platform::is_in_container() {
+        return platform::process_exit(agent).await;
+    }
+
+    // The agent's exit could kill this command. See `agent::handover`.
+    while client.socket_id() == socket {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn print(left: &Left, json: bool) -> Result<(), Failure> {

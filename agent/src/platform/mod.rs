@@ -8,9 +8,9 @@
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
 
-#[cfg(unix)]
-pub(crate) use system::process_exit;
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,
 };
+#[cfg(unix)]
+pub(crate) use system::{is_in_container, process_exit};

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use directory::{Content, Directory};
 pub(crate) use keys::{Change, StoredKeys};
@@ -23,12 +23,23 @@ pub(crate) use peers::StoredPeers;
 use crate::config::Config;
 use crate::exit::Failure;
 
-/// What was found in the state folder. The folder is locked while any part of this exists.
+/// What was found in the state folder. The folder is locked while `keys` or `peers` exists.
 pub(crate) struct State {
     pub(crate) keys: Arc<StoredKeys>,
     /// The stored values, which override the configured ones.
     pub(crate) restored: BTreeMap<String, String>,
     pub(crate) peers: StoredPeers,
+    pub(crate) lock: LockProbe,
+}
+
+/// Observes this process's lock on the state directory, without holding it.
+#[derive(Clone)]
+pub(crate) struct LockProbe(Weak<Directory>);
+
+impl LockProbe {
+    pub(crate) fn is_locked(&self) -> bool {
+        self.0.strong_count() > 0
+    }
 }
 
 impl State {
@@ -37,9 +48,10 @@ impl State {
             check_format(path)?;
             Owner::of(config).claim(&folder)?;
             folder.probe();
+            let lock = LockProbe(Arc::downgrade(&folder));
             let peers = StoredPeers::load(Arc::clone(&folder))?;
             let keys = Arc::new(StoredKeys::new(folder, config.keys.clone()));
-            Ok(State { restored: keys.load()?, keys, peers })
+            Ok(State { restored: keys.load()?, keys, peers, lock })
         });
         state.map_err(|error| unusable(path, &error))
     }

@@ -11,6 +11,8 @@ mod cert;
 mod commands;
 mod condition;
 mod config;
+#[cfg(target_os = "linux")]
+mod container;
 mod doctor;
 mod document;
 mod durability;
