@@ -38,6 +38,7 @@ pub(crate) fn encoded(text: &str) -> String {
 }
 
 /// A client of a node's API.
+#[derive(Clone)]
 pub(crate) struct Client {
     target: Target,
     headers: HeaderMap,

@@ -1,26 +1,25 @@
 //! `chitchat hold`: a key that ends with its service.
 
+mod signals;
+
 use std::ffi::OsString;
-use std::fs::File;
-use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt as _;
-use std::pin::pin;
 use std::process::ExitStatus;
-use std::task::Poll;
 use std::time::Duration;
 
 use chitchat_admin::api::WriteResult;
 use chitchat_admin::headers::HOLDER;
 use clap::Args;
 use hyper::Method;
-use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, wait};
 use tokio::process::Child;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use self::signals::{Forwarder, subscribe};
 use super::child;
 use super::keys::{key_path, warn_if_held_back};
 use crate::client::{Client, SocketId, Target};
@@ -62,7 +61,8 @@ pub(crate) struct HoldArgs {
     /// On a signal to stop, delete the key first, and forward the signal after this time.
     ///
     /// This lets clients move away before the command closes its port. It applies to TERM, INT and
-    /// QUIT, and without a terminal to WINCH. A second such signal is forwarded immediately.
+    /// QUIT, and without a terminal to WINCH. A second such signal is forwarded immediately. If
+    /// the command still serves 10s after QUIT or WINCH, the key is set again.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     drain: Option<Duration>,
     #[command(flatten)]
@@ -86,6 +86,7 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let holder = getrandom::u64().map_err(Failure::failed)?;
     let mut lease = Lease {
         client: Client::new(&args.target).with_header(HOLDER, holder),
+        holder,
         set_path: key_path(&args.key, Some(args.ttl))?,
         delete_path: key_path(&args.key, None)?,
         value: args.value.clone(),
@@ -97,12 +98,10 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let written = lease.set().await?;
     warn_if_held_back(&lease.client, written.held_back).await;
 
-    let (stop, stopped) = oneshot::channel::<()>();
-    let renewals = tokio::spawn(lease.keep(stopped));
-    let mut key = HeldKey { name: &args.key, stop: Some(stop), renewals: Some(renewals) };
+    let mut key = HeldKey { name: &args.key, lease, stop: None, renewals: None };
+    key.start_renewals();
 
-    let drain = args.drain.map(|time| key.drain(time));
-    let ended = run(child::command(program, arguments), drain).await;
+    let ended = run(child::command(program, arguments), &mut key, args.drain).await;
     key.release().await;
 
     // Use the same exit codes as a shell.
@@ -119,11 +118,24 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
 /// Controls the task that renews and finally deletes the key.
 struct HeldKey<'a> {
     name: &'a str,
+    lease: Lease,
     stop: Option<oneshot::Sender<()>>,
     renewals: Option<JoinHandle<Result<(), Failure>>>,
 }
 
 impl HeldKey<'_> {
+    fn start_renewals(&mut self) {
+        let (stop, stopped) = oneshot::channel();
+        self.stop = Some(stop);
+        self.renewals = Some(tokio::spawn(self.lease.clone().keep(stopped)));
+    }
+
+    /// Sets the key again after a drain.
+    fn restore(&mut self) {
+        self.lease = self.lease.successor();
+        self.start_renewals();
+    }
+
     /// Deletes the key, unless an earlier call has. Cancel-safe.
     async fn release(&mut self) {
         drop(self.stop.take());
@@ -145,8 +157,10 @@ impl HeldKey<'_> {
     }
 }
 
+#[derive(Clone)]
 struct Lease {
     client: Client,
+    holder: u64,
     set_path: String,
     delete_path: String,
     value: String,
@@ -156,6 +170,14 @@ struct Lease {
 }
 
 impl Lease {
+    /// A lease that no agent has received yet, so [`keep`](Self::keep) writes it immediately. It has
+    /// another holder, so that a late deletion of this one does not affect it.
+    fn successor(&self) -> Lease {
+        let holder = self.holder.wrapping_add(1);
+        let client = self.client.clone().with_header(HOLDER, holder);
+        Lease { client, holder, socket: None, ..self.clone() }
+    }
+
     async fn set(&mut self) -> Result<WriteResult, Failure> {
         self.socket = self.client.socket_id();
         self.client.request(Method::PUT, &self.set_path, self.value.clone()).await
@@ -199,60 +221,36 @@ impl Lease {
     }
 }
 
-/// Runs the command to its end, and passes signals on to it. The first signal to stop starts
-/// `drain`, and is delayed until that completes.
+/// Runs the command until it exits, and forwards signals to it.
 async fn run(
     mut command: tokio::process::Command,
-    drain: Option<impl Future<Output = ()>>,
+    key: &mut HeldKey<'_>,
+    drain: Option<Duration>,
 ) -> io::Result<ExitStatus> {
-    let listen = |signal: Signal| {
-        unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream))
-    };
     let signals =
         [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::WINCH];
-    let mut streams = signals.into_iter().map(listen).collect::<io::Result<Vec<_>>>()?;
-    let mut child_exits = unix::signal(SignalKind::child())?;
-    let mut child = command.spawn()?;
+    let mut subscriptions = signals.into_iter().map(subscribe).collect::<io::Result<Vec<_>>>()?;
+    let child_exits = unix::signal(SignalKind::child())?;
+    let child = command.spawn()?;
     // Only now, so that a command under `nohup` inherits that it is ignored.
-    streams.extend(listen(Signal::HUP).ok());
+    subscriptions.extend(subscribe(Signal::HUP).ok());
 
-    let mut may_drain = drain.is_some();
-    let mut delayed = None;
-    let mut drained = pin!(async {
-        if let Some(drain) = drain {
-            drain.await;
-        }
-    });
+    let pid = pid_of(&child).ok_or_else(|| io::Error::other("it has no process id"))?;
+    tokio::select! {
+        biased;
+        status = exit_status(child, child_exits) => status,
+        never = Forwarder::new(subscriptions, pid).run(key, drain) => match never {},
+    }
+}
+
+/// Waits for the command, and reaps other children in the meantime.
+async fn exit_status(mut command: Child, mut child_exits: unix::Signal) -> io::Result<ExitStatus> {
     loop {
-        if let Some(status) = reap(&child) {
+        if let Some(status) = reap(&command) {
             return Ok(status);
         }
-        let received = poll_fn(|context| {
-            let mut streams = streams.iter_mut();
-            let found = streams
-                .find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
-            found.map_or(Poll::Pending, Poll::Ready)
-        });
         tokio::select! {
-            // A second signal must not cancel the drain before it has started.
-            biased;
-            status = child.wait() => return status,
-            () = &mut drained, if delayed.is_some() => {
-                if let Some(signal) = delayed.take() {
-                    pass_on(signal, &child);
-                }
-            }
-            signal = received => {
-                if !asks_to_stop(signal) {
-                    pass_on(signal, &child);
-                } else if may_drain {
-                    may_drain = false;
-                    delayed = Some(signal);
-                } else {
-                    delayed = None;
-                    pass_on(signal, &child);
-                }
-            }
+            status = command.wait() => return status,
             _ = child_exits.recv() => {}
         }
     }
@@ -271,21 +269,4 @@ fn reap(command: &Child) -> Option<ExitStatus> {
 
 fn pid_of(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.try_into().ok()?)
-}
-
-/// Apache stops on SIGWINCH, but a terminal also sends that whenever it is resized.
-fn asks_to_stop(signal: Signal) -> bool {
-    [Signal::TERM, Signal::INT, Signal::QUIT].contains(&signal)
-        || (signal == Signal::WINCH && File::open("/dev/tty").is_err())
-}
-
-fn pass_on(signal: Signal, child: &Child) {
-    // A terminal sends these to the command too, and many programs exit immediately on a second
-    // one.
-    let is_from_terminal = [Signal::INT, Signal::QUIT].contains(&signal)
-        && rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
-    if !is_from_terminal && let Some(pid) = pid_of(child) {
-        // It may just have ended.
-        let _ = kill_process(pid, signal);
-    }
 }

@@ -1,13 +1,17 @@
 //! All that differs between Unix and Windows.
 //!
 //! The agent's access control rests on Unix sockets and file modes. So Windows has neither the agent
-//! nor its clients, and `main.rs` leaves their modules out. For the other modules, both files here
-//! have the same items.
+//! nor its clients, and `main.rs` leaves their modules out. For the other modules, `unix.rs` and
+//! `windows.rs` have the same items.
 
+#[cfg(unix)]
+mod listening;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
 
+#[cfg(unix)]
+pub(crate) use listening::is_listening;
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,

@@ -121,6 +121,65 @@ fn a_drain_delays_only_the_first_signal_to_stop_and_not_the_exit_of_the_command(
 }
 
 #[test]
+fn another_signal_during_a_drain_does_not_discard_the_delayed_one() {
+    let agent = Agent::start("a", &[]);
+    let mut hold = start_with_drain(&agent, "1s", "trap '' QUIT; trap 'exit 7' TERM");
+
+    hold.signal("TERM");
+    until_held(&agent, "a", false);
+    hold.signal("QUIT");
+    hold.signal("WINCH");
+
+    assert_eq!(hold.wait(), Some(7));
+    hold.log_line("forwarding SIGTERM in 1s");
+}
+
+/// Holds `key` for a server that prints a line for each TERM or QUIT, and never exits on them.
+fn start_server(agent: &Agent, key: &str, on_signal: &str) -> Running {
+    let script = format!(
+        r#"use Socket; $| = 1;
+        socket(PORT, AF_INET, SOCK_STREAM, 0);
+        bind(PORT, sockaddr_in(0, INADDR_LOOPBACK)) and listen(PORT, 1) or die;
+        $SIG{{TERM}} = $SIG{{QUIT}} = sub {{ {on_signal}; print "signal\n" }};
+        print "started\n";
+        sleep 1 while 1"#
+    );
+    let mut command = chitchat(["hold", key, "up", "--ttl=1h", "--drain=0s", "--socket"]);
+    let mut hold = Running::start(command.arg(agent.socket()).args(["--", "perl", "-e", &script]));
+    hold.line();
+    hold
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn after_a_drain_only_a_server_that_is_not_stopping_is_listed_again() {
+    let agent = Agent::start("a", &[]);
+    let cases = [
+        ("terminated", "", &["TERM", "QUIT"][..]),
+        ("terminated-later", "", &["QUIT", "TERM"]),
+        ("closed", "close PORT", &["QUIT"]),
+        ("web", "", &["QUIT"]),
+    ];
+    let mut servers = cases.map(|(key, on_signal, signals)| {
+        let mut hold = start_server(&agent, key, on_signal);
+        for signal in signals {
+            hold.signal(signal);
+            hold.line();
+        }
+        hold
+    });
+    let [.., survivor] = &mut servers;
+
+    survivor.log_line("keeps running");
+    until_held(&agent, "a", true);
+    assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+
+    survivor.signal("TERM");
+    survivor.line();
+    assert_eq!(agent.keys_of("a"), json!({}), "it is drained again");
+}
+
+#[test]
 fn a_drain_stops_the_command_even_without_an_agent() {
     let agent = Agent::start("a", &[]);
     let mut hold = start_with_drain(&agent, "1ms", "trap 'exit 7' TERM");

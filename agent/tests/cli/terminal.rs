@@ -112,7 +112,7 @@ fn sigwinch_starts_a_drain_only_without_a_terminal() {
         report() { "$PROGRAM" get --socket "$SOCKET" web 2>/dev/null || echo deleted; exit; }
         trap report WINCH
         kill -WINCH $PPID
-        while kill -0 $PPID; do sleep 0.05; done'"#;
+        while kill -0 $PPID; do sleep 0.05; done' 2>/dev/null"#;
 
     let agent = Agent::start("a", &[]);
     for (wrapper, expected) in [("", "up"), ("setsid --wait", "deleted")] {
