@@ -14,6 +14,8 @@ use sd_notify::NotifyState;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
+use crate::platform;
+
 /// systemd drops a notification of more than 4 KiB, and errors may quote long values.
 const MAX_STATUS_CHARS: usize = 1_000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -54,10 +56,10 @@ fn send_queued(queue: &mut VecDeque<String>) {
 
 /// Unlike `sd_notify::notify`, this does not block.
 fn send(message: &str) -> io::Result<()> {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
-    socket.send_to(message.as_bytes(), path).map(drop)
+    socket.send_to_addr(message.as_bytes(), &platform::unix_address(&name)?).map(drop)
 }
 
 /// Sends queued notifications once the manager reads again. Never returns.

@@ -17,4 +17,4 @@ pub(crate) use system::{
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,
 };
 #[cfg(unix)]
-pub(crate) use system::{is_in_container, process_exit};
+pub(crate) use system::{is_in_container, process_exit, unix_address};

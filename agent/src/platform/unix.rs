@@ -1,9 +1,11 @@
 //! Unix has all commands, and the nodes of the demo are agents.
 
+use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -105,6 +107,17 @@ pub(crate) async fn process_exit(pid: Pid) {
     while test_kill_process(pid) != Err(Errno::SRCH) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Parses a path, or `@name` for Linux's abstract namespace, as in `sd_notify(3)`.
+pub(crate) fn unix_address(text: &OsStr) -> io::Result<UnixAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = text.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt as _;
+        return UnixAddr::from_abstract_name(name);
+    }
+
+    UnixAddr::from_pathname(text)
 }
 
 /// Raises the soft limit to `wanted`, as far as the hard limit allows.

@@ -172,6 +172,24 @@ fn the_service_manager_is_notified_of_the_nodes_state() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_service_manager_can_have_an_abstract_address() {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::SocketAddr;
+
+    let folder = crate::short_folder();
+    let name = folder.path().display().to_string();
+    let address = SocketAddr::from_abstract_name(&name).expect("an address");
+    let socket = UnixDatagram::bind_addr(&address).expect("a socket");
+    socket.set_read_timeout(Some(BLOCKING_LIMIT)).expect("a timeout");
+    let manager = Manager { socket, folder };
+
+    let _agent = Running::start(manager.command(&[]).env("NOTIFY_SOCKET", format!("@{name}")));
+
+    manager.expect(&["READY=1", "WATCHDOG=1"]);
+}
+
+#[test]
 fn a_service_manager_that_does_not_read_blocks_nothing_and_gets_the_latest_state_later() {
     let manager = Manager::new();
     manager.fill();
