@@ -16,6 +16,7 @@ mod container;
 mod doctor;
 mod document;
 mod durability;
+mod event_table;
 mod expiry;
 mod fallback;
 mod fallback_port;
