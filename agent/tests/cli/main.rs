@@ -35,6 +35,7 @@ mod readiness_peers;
 mod reload;
 mod remember;
 mod retry;
+mod revocation;
 mod secret;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod slow_lookups;
