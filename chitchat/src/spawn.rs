@@ -120,7 +120,12 @@ fn create(
 
         span.in_scope(|| {
             let generation_id = node.id().generation_id;
-            tracing::info!(generation_id, listening = ?local_addrs, ?seeds, "node started");
+            // Only with a notary does the node reject messages from unverified peers.
+            let authenticated = sender.notary().is_some();
+            tracing::info!(
+                generation_id, listening = ?local_addrs, ?seeds, authenticated, "node started"
+            );
+
             if config.warns_of_value_limit
                 && let Some(warning) = value_limit_warning(node.config(), sender.limits())
             {

@@ -43,6 +43,22 @@ fn a_node_whose_log_is_not_read_can_be_stopped() {
 }
 
 #[test]
+fn the_start_is_logged_with_whether_peers_are_authenticated() {
+    let secret = chitchat::tls::generate_secret().expect("a secret");
+    for (transport, expected) in
+        [("udp", false), ("tcp", false), ("quic", true), ("tcp-tls", true), ("auto", true)]
+    {
+        let folder = crate::short_folder();
+        let mut command = command(folder.path(), "a");
+        command.env("CHITCHAT_TRANSPORT", transport).env("CHITCHAT_SECRET", &secret);
+
+        let line = Agent::start_command(&mut command, folder).process.log_line("node started");
+
+        assert!(line.contains(&format!("authenticated={expected}")), "{transport}: {line}");
+    }
+}
+
+#[test]
 fn lines_lack_the_time_only_if_they_go_to_the_journal() {
     for is_journal in [false, true] {
         let folder = crate::short_folder();
