@@ -6,10 +6,14 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 use x509_parser::asn1_rs::Tag;
+use x509_parser::public_key::PublicKey;
 
 use crate::der;
 use crate::error::TlsError;
 use crate::verify::algorithm;
+
+/// The first byte of an uncompressed elliptic curve point (RFC 5480).
+const UNCOMPRESSED_POINT: u8 = 4;
 
 /// Loads the private key of `certificate`.
 pub(crate) fn load(
@@ -33,8 +37,9 @@ pub(crate) fn load(
             };
 
             // The provider checks that the private scalar matches the certificate's public key.
-            let key = canonical(scalar, scalar_len, certificate).ok_or(TlsError::KeyMismatch)?;
-            return provider.key_provider.load_private_key(key).map_err(|_| TlsError::KeyMismatch);
+            let key = canonical(scalar, scalar_len, certificate);
+            let loaded = key.and_then(|key| provider.key_provider.load_private_key(key).ok());
+            return loaded.ok_or_else(|| mismatch(certificate, provider));
         }
         Some(KeyKind::Rsa { bits }) if !matches!(bits, 2048 | 3072 | 4096) => {
             format!("it is an RSA key of {bits} bits")
@@ -43,6 +48,33 @@ pub(crate) fn load(
         _ => format!("it is damaged, or has unusual parameters ({error})"),
     };
     Err(bad_key(reason))
+}
+
+/// Explains why a private key does not match `certificate`.
+///
+/// Providers compare encodings, so even the right key fails if the certificate has an unusual one.
+pub(crate) fn mismatch(certificate: &[u8], provider: &CryptoProvider) -> TlsError {
+    let Some(name) = unsupported_public_key(certificate, provider) else {
+        return TlsError::KeyMismatch;
+    };
+    let reason = format!("{}, and it has such a key", algorithm::unsupported(&name));
+    TlsError::bad_certificate("this node's certificate", reason)
+}
+
+/// Names the algorithm or encoding of a certificate's key, if the provider lacks it.
+fn unsupported_public_key(certificate: &[u8], provider: &CryptoProvider) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let key = certificate.public_key();
+
+    let used = der::fields(key.raw).first()?.data;
+    let supported = provider.signature_verification_algorithms.all;
+    if supported.iter().all(|known| *known.public_key_alg_id() != *used) {
+        return Some(algorithm::name(used));
+    }
+
+    let Ok(PublicKey::EC(point)) = key.parsed() else { return None };
+    let is_uncompressed = point.data().starts_with(&[UNCOMPRESSED_POINT]);
+    (!is_uncompressed).then(|| "a curve point in compressed or hybrid form".to_owned())
 }
 
 fn bad_key(reason: String) -> TlsError {
@@ -66,7 +98,7 @@ impl<'a> KeyKind<'a> {
                 (algorithm::name(outer.get(1)?.data), der::fields(outer.get(2)?.data))
             }
             // A version, the scalar, and the curve.
-            PrivateKeyDer::Sec1(_) => (algorithm::name(outer.get(2)?.data), outer),
+            PrivateKeyDer::Sec1(_) => (algorithm::curve_name(outer.get(2)?.data), outer),
             _ => ("RSA".to_owned(), outer),
         };
 

@@ -179,7 +179,9 @@ impl OwnCertificate {
             // Some providers, such as hardware tokens, cannot tell. If the key is wrong, handshakes
             // will fail.
             Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
-            Err(_) => return Err(TlsError::KeyMismatch),
+            Err(_) => {
+                return Err(crate::read::key::mismatch(&certified.cert[0], &settings.provider));
+            }
         }
 
         let origin = issuers.origin(&certified.cert);

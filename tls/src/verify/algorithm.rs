@@ -12,6 +12,8 @@ use crate::der;
 /// and formatting takes quadratic time.
 const MAX_OID_LEN: usize = 16;
 
+const EXPLICIT_CURVE: &str = "a curve with explicit parameters";
+
 /// Returns a name for the content of a DER `AlgorithmIdentifier`.
 ///
 /// For an elliptic curve key, this is the name of the curve, which is the last OID.
@@ -24,7 +26,7 @@ pub(crate) fn name(identifier: &[u8]) -> String {
 
     match &*Oid::new(oid.data.into()).to_id_string() {
         "1.2.840.10040.4.1" | "1.2.840.10040.4.3" | "2.16.840.1.101.3.4.3.2" => "DSA",
-        "1.2.840.10045.2.1" => "a curve with explicit parameters",
+        "1.2.840.10045.2.1" => EXPLICIT_CURVE,
         "1.2.840.10045.3.1.7" => "P-256",
         "1.2.840.10045.4.1" => "ECDSA with SHA-1",
         "1.2.840.10045.4.3.1" => "ECDSA with SHA-224",
@@ -46,6 +48,12 @@ pub(crate) fn name(identifier: &[u8]) -> String {
         other => return format!("the algorithm {other}"),
     }
     .to_owned()
+}
+
+/// Returns a name for DER `ECParameters`, which are either an OID or a sequence.
+pub(crate) fn curve_name(parameters: &[u8]) -> String {
+    let is_explicit = der::values(parameters).iter().any(|value| value.tag() == Tag::Sequence);
+    if is_explicit { EXPLICIT_CURVE.to_owned() } else { name(parameters) }
 }
 
 /// Returns a message that the provider lacks this algorithm, naming one that has it if possible.

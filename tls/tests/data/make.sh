@@ -24,7 +24,9 @@ list() {
 for name in ca node server-ca; do ec_key "$name" P-256; done
 ec_key p521 P-521
 openssl genrsa -out rsa1024.key 1024
-for name in ca p521 rsa1024; do root "$name"; done
+openssl ec -in node.key -param_enc explicit -out explicit.key
+openssl ec -in node.key -conv_form compressed -out compressed.key
+for name in ca p521 rsa1024 explicit compressed; do root "$name"; done
 
 node node node ca
 node sha1 node ca -sha1

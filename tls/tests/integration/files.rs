@@ -175,6 +175,21 @@ fn keys_from_keytool_and_certtool_work_with_their_own_certificate_only() {
 }
 
 #[test]
+fn an_unsupported_encoding_of_the_right_key_is_not_called_a_mismatch() {
+    // All these files have the same key.
+    for (cert, key, cause) in [
+        ("explicit.pem", "explicit.key", "a curve with explicit parameters is not supported"),
+        ("explicit.pem", "node.key", "a curve with explicit parameters is not supported"),
+        ("compressed.pem", "compressed.key", "compressed or hybrid form is not supported"),
+        ("compressed.pem", "node.key", "compressed or hybrid form is not supported"),
+    ] {
+        let default = TlsConfig::builder().pem_files(data("ca.pem"), data(cert), data(key));
+        assert_rejected(default, cause);
+        assert_rejected(files("ca.pem", cert, key), cause);
+    }
+}
+
+#[test]
 fn unsupported_algorithms_are_named_with_the_provider_that_has_them() {
     for (ca, cert, cause) in [
         ("p521.pem", "under-p521.pem", "P-521 needs the provider aws-lc-rs, and CN=p521"),
