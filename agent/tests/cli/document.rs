@@ -121,23 +121,25 @@ fn the_commands_of_the_operating_guide_print_what_it_shows() {
         assert_same(command, &(ended.out + if has_fault { &ended.err } else { "" }), expected);
     };
     let blocks = examples();
-    let [certificates, agent, commands, watch, trouble] = &blocks[..] else { panic!("{blocks:?}") };
+    let [certificates, agent, commands, watch, leave, trouble] = &blocks[..] else {
+        panic!("{blocks:?}")
+    };
     certificates[1..].iter().for_each(compare);
     // With such long intervals, no node seems silent or slow to confirm on a busy machine.
     let mut nodes = Nodes { folder, gossip_interval: "1min", running: Vec::new() };
     assert_same(agent[0].0, &nodes.start(), &agent[0].1);
     commands.iter().for_each(compare);
 
-    nodes.gossip_interval = "500ms";
-    nodes.start();
-    nodes.until_second(|node| node["health"]["round_trip_ms"].is_number());
     let mut watcher = chitchat(watch[0].0.split(' ').skip(1));
     let mut watcher = Running::start(watcher.current_dir(folder));
     while watcher.json_line()["type"] != "snapshot_end" {}
-    let (set, _) = commands.iter().find(|(command, _)| command.contains(" set ")).expect("a write");
-    compare(&(*set, Vec::new()));
+    compare(&("chitchat set --socket node-1/admin.sock zone eu-2", Vec::new()));
     assert_same(watch[0].0, &watcher.line(), &watch[0].1[1..]);
+    leave.iter().for_each(compare);
 
+    nodes.gossip_interval = "500ms";
+    nodes.start();
+    nodes.until_second(|node| node["health"]["round_trip_ms"].is_number());
     nodes.running.pop();
     nodes.until_second(|node| node["status"] == "dead");
     trouble.iter().for_each(compare);
