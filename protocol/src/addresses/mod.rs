@@ -108,7 +108,7 @@ pub(crate) struct Reply<'a> {
     pub(crate) seen: SocketAddr,
     /// The request may have left from a port at which this node does not listen.
     pub(crate) has_temporary_port: bool,
-    /// `seen` is a seed address that belongs to a proxy or to another node.
+    /// `seen` is a seed address that seems to belong to a proxy or to another node.
     pub(crate) sees_foreign_seed: bool,
 }
 
@@ -226,8 +226,9 @@ impl Addresses {
             _ => seen.port(),
         };
 
+        let sees_balancer = reply.sees_foreign_seed && !self.is_one_to_one_nat(seen, from, route);
         let sees_proxy =
-            reply.sees_foreign_seed || is_proxy(SocketAddr::new(seen.ip(), seen_port), from, route);
+            sees_balancer || is_proxy(SocketAddr::new(seen.ip(), seen_port), from, route);
         // Behind NAT64, a peer sees the translator's address, which belongs to the other family.
         // The reply has confirmed the family that was dialled, so the vote must go to that one.
         let sees_translator = route.is_some() && seen.is_ipv4() != from.is_ipv4();
@@ -250,6 +251,20 @@ impl Addresses {
         };
         let is_masqueraded = matches!(basis, VoteBasis::Masqueraded { .. });
         Some((Vote { voter: reply.peer.into(), addr, local, is_masqueraded, at: now }, basis))
+    }
+
+    /// Returns whether a peer on the public network sees this node's own port at a public address,
+    /// although the `route` to it starts at a private one, which that peer could not dial.
+    fn is_one_to_one_nat(
+        &self,
+        seen: SocketAddr,
+        from: SocketAddr,
+        route: Option<HostAddr>,
+    ) -> bool {
+        let socket = self.wildcard(IpFamily::of(seen.ip()));
+        let keeps_port = socket.is_some_and(|socket| socket.port() == seen.port());
+        let is_public = !is_private(seen.ip()) && !is_private(from.ip());
+        keeps_port && is_public && route.is_some_and(|local| is_private(local.ip))
     }
 
     /// Drops outdated routes, and returns whether the advertised addresses changed.

@@ -64,7 +64,8 @@ impl Node {
         seen: SocketAddr,
     ) {
         let has_temporary_port = self.may_see_temporary_port(peer);
-        let sees_foreign_seed = self.seeds.is_foreign(&canonical(seen), &self.config.node_id);
+        let sees_foreign_seed =
+            self.seeds.is_foreign(&canonical(seen), &self.config.node_id, &self.members);
         let reply = Reply { peer, from, sent_to, seen, has_temporary_port, sees_foreign_seed };
 
         let (addresses, inputs, _) = self.split_for_addresses();

@@ -62,9 +62,16 @@ impl Seeds {
         self.replied.contains_key(addr) || self.search.is_unanswered(addr)
     }
 
-    /// Returns whether a seed address is known to be that of a proxy or of another node.
-    pub(in crate::node) fn is_foreign(&self, addr: &SocketAddr, own_id: &NodeId) -> bool {
-        self.proxies.contains(addr) || self.leads_to_other(addr, own_id)
+    /// Returns whether a seed address seems to be that of a proxy or of another node.
+    pub(in crate::node) fn is_foreign(
+        &self,
+        addr: &SocketAddr,
+        own_id: &NodeId,
+        members: &Members,
+    ) -> bool {
+        // A node's address can pass to its replacement, whereas a balancer outlives its backends.
+        let is_vacated = !self.search.is_alias(addr) && !self.is_live(addr, members);
+        self.proxies.contains(addr) || (self.leads_to_other(addr, own_id) && !is_vacated)
     }
 
     /// Returns whether a node with another id than `own_id` has replied at this address.

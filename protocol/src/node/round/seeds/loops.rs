@@ -82,7 +82,7 @@ impl Node {
                 self.seeds.trials.0.entry(addr).or_insert(Trial::Open { until });
             }
 
-            // NAT has to rewrite the source of a packet that it returns to its sender.
+            // A gateway has to rewrite the source of a packet that it returns to its sender.
             if self.own.addresses.host_has(from) {
                 self.seeds.proxies.insert(addr);
             }
