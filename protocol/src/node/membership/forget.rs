@@ -11,11 +11,13 @@
 //! The request is kept for as long as any node may still list the dead one, so that a node that
 //! missed it cannot reintroduce the member.
 
+use std::time::Duration;
+
 use crate::error::ForgetError;
 use crate::log::{ForgetRequest, ForgetRequests, LogDelta};
 use crate::node::{Node, View};
 use crate::time::Timestamp;
-use crate::tuning::Intervals;
+use crate::tuning::{CERTAINLY_LATER, Intervals};
 
 /// A request covers this many heartbeats beyond the last one known here, because other nodes may
 /// have received a few more before the node died.
@@ -40,6 +42,15 @@ impl<'a> View<'a> {
     pub(in crate::node) fn is_forgotten(self, delta: &LogDelta<'_>) -> bool {
         let requests = self.forget_requests();
         requests.requested_by(&delta.node_id, delta.incarnation, delta.heartbeat).is_some()
+    }
+
+    /// Returns whether a heartbeat of this age may have been emitted before its node was removed.
+    ///
+    /// A peer that has not detected a crash yet still relays such heartbeats, which look recent.
+    pub(in crate::node) fn may_predate_removal(self, node_id: &str, age: Duration) -> bool {
+        let margin = CERTAINLY_LATER.of(self.config.gossip_interval);
+        let removed = self.members.removed.get(node_id);
+        removed.is_some_and(|removed| self.now - age <= removed.removed_at + margin)
     }
 }
 
