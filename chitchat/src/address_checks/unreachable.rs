@@ -3,6 +3,7 @@
 //! An unanswered request counts as a *failure* only once other nodes have relayed a later heartbeat
 //! of its recipient, and the next request must be sent after that. A crash therefore causes no
 //! failure, and an outage at most one. Any direct message from the member clears its record.
+//! In a large cluster, there may be no further request for hours, so a report also expires.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,6 +21,9 @@ const REPLY_TIME: Duration = Duration::from_secs(1);
 const FAILURES_WITH_ERROR: u8 = 2;
 /// The same without an error, when packet loss could be the cause.
 const FAILURES_WITHOUT_ERROR: u8 = 4;
+/// A report ends this many gossip intervals after the last request that failed. That is the maximum
+/// backoff for an unresponsive member (rule P7).
+const LIFETIME_INTERVALS: u32 = 1_200;
 /// The maximum number of members that a report names.
 const MAX_NAMED: usize = 3;
 /// The pause after the first log line. It doubles with each line, because a spoke of a large
@@ -59,6 +63,8 @@ struct Silence {
     request_at: Option<Timestamp>,
     failures: u8,
     counted_at: Timestamp,
+    /// When the failures become too old to report, unless another one confirms them.
+    expires_at: Timestamp,
     /// The member advertises only addresses of this node.
     has_own_address: bool,
     /// The transport's latest error, and the address that caused it.
@@ -109,6 +115,7 @@ impl Unreachable {
         let own_addrs = snapshot.self_state().map_or(&[][..], |own| own.advertise_addrs());
         let is_of_own_family =
             |addr: &SocketAddr| own_addrs.iter().any(|own| own.is_ipv4() == addr.is_ipv4());
+        let lifetime = node.config().gossip_interval * LIFETIME_INTERVALS;
 
         let mut earlier = std::mem::take(&mut self.silent);
         for (node_id, heard_at, asked_at) in node.__silent_members() {
@@ -122,7 +129,7 @@ impl Unreachable {
             let ongoing =
                 earlier.remove(node_id).filter(|silence| silence.is_ongoing(state, heard_at));
             let mut silence = ongoing.unwrap_or_else(|| Silence::new(state, now));
-            silence.update(asked_at, now - health.silence, now);
+            silence.update(asked_at, now - health.silence, lifetime, now);
             self.silent.insert(node_id.clone(), silence);
         }
     }
@@ -195,6 +202,7 @@ impl Silence {
             request_at: None,
             failures: 0,
             counted_at: Timestamp::MIN,
+            expires_at: Timestamp::MIN,
             has_own_address: false,
             error: None,
             severity: Severity::Info,
@@ -208,22 +216,30 @@ impl Silence {
             && *self.addrs == **state.advertise_addrs()
     }
 
-    fn update(&mut self, asked_at: Option<Timestamp>, running_at: Timestamp, now: Timestamp) {
+    fn update(
+        &mut self,
+        asked_at: Option<Timestamp>,
+        running_at: Timestamp,
+        lifetime: Duration,
+        now: Timestamp,
+    ) {
         self.has_own_address = asked_at.is_none();
         self.running_at = running_at;
         self.request_at = self.request_at.or(asked_at.filter(|at| *at >= self.counted_at));
 
-        if self.request_at.is_some_and(|at| running_at > at + REPLY_TIME) {
+        if let Some(request_at) = self.request_at.filter(|at| running_at > *at + REPLY_TIME) {
             self.request_at = None;
             self.failures = self.failures.saturating_add(1);
             self.counted_at = now;
+            self.expires_at = request_at + lifetime;
         }
     }
 
     fn is_conclusive(&self) -> bool {
         let needed =
             if self.error.is_some() { FAILURES_WITH_ERROR } else { FAILURES_WITHOUT_ERROR };
-        let keeps_failing = self.has_own_address || self.failures >= needed;
+        let is_recent = self.running_at < self.expires_at;
+        let keeps_failing = self.has_own_address || (self.failures >= needed && is_recent);
         keeps_failing && self.running_at >= self.since + MIN_SILENCE
     }
 
@@ -253,5 +269,33 @@ impl LogPace {
         let pause = if was_quiet { Duration::ZERO } else { self.pause * 2 };
         self.pause = pause.clamp(FIRST_LOG_PAUSE, MAX_LOG_PAUSE);
         self.next_at = now + self.pause;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chitchat_protocol::{Config, LinkLimits};
+
+    use super::*;
+
+    #[test]
+    fn a_report_expires_unless_another_failure_confirms_it() {
+        let at = |seconds: i64| Timestamp::from_millis(seconds * 1_000);
+        let node = Node::new(Config::new("test", "a"), LinkLimits::default(), 1, at(0)).unwrap();
+        let mut silence = Silence::new(node.snapshot().self_state().unwrap(), at(0));
+        let mut is_reported = |asked_at, now| {
+            silence.update(Some(at(asked_at)), at(now), Duration::from_secs(600), at(now));
+            silence.is_conclusive()
+        };
+
+        for asked_at in [0, 10, 20] {
+            assert!(!is_reported(asked_at, asked_at + 2));
+        }
+        assert!(is_reported(30, 32));
+        assert!(is_reported(30, 629));
+        assert!(!is_reported(30, 630));
+
+        assert!(!is_reported(700, 700), "the reply may still arrive");
+        assert!(is_reported(700, 702));
     }
 }
