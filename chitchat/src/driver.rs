@@ -45,6 +45,9 @@ const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a transport may take to close. Transports have their own limits; this is for those that
 /// violate the contract.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// For this long after a start, peers may still deliver replies to the node's previous process,
+/// because a transport keeps its messages while it reconnects.
+const INHERITED_REPLY_TIME: Duration = Duration::from_secs(10);
 
 /// Drives a node until it is stopped or fails.
 pub(crate) struct Driver {
@@ -64,16 +67,14 @@ pub(crate) struct Driver {
     /// Accumulates invalid messages for a periodic summary in the log.
     rejections: FailureLog,
     /// The rejection counters at the last check.
-    rejected: RejectionCounts,
+    rejected: Counters,
+    started_at: Instant,
     #[cfg(feature = "metrics")]
     meter: crate::metrics::Meter,
     /// When to read the wall clock again. This is `None` in deterministic tests, where the node
     /// extrapolates from the time that it was given at startup.
     wall_clock_due: Option<Timestamp>,
 }
-
-/// The number of invalid messages of each kind.
-type RejectionCounts = [(&'static str, u64); 7];
 
 /// The node's outputs, which are collected under the lock and processed after releasing it.
 struct Outputs {
@@ -84,7 +85,7 @@ struct Outputs {
     deaths: Vec<Option<NodeHealth>>,
     /// The claim for which the node needs a credential.
     claim: Option<Vec<u8>>,
-    rejected: RejectionCounts,
+    rejected: Counters,
 }
 
 /// The reason why a wait ended.
@@ -122,7 +123,8 @@ impl Driver {
             is_replying: false,
             send_failures: FailureLog::default(),
             rejections: FailureLog::default(),
-            rejected: Counters::default().suspicious(),
+            rejected: Counters::default(),
+            started_at: Instant::now(),
             wall_clock_due: has_wall_clock.then_some(Timestamp::ZERO),
         }
     }
@@ -352,7 +354,7 @@ impl Driver {
             deaths: health_of_dead(&core.node, &publication.member_events, now),
             publication,
             claim: core.node.poll_claim(),
-            rejected: core.node.counters().suspicious(),
+            rejected: core.node.counters(),
         })
     }
 
@@ -365,13 +367,19 @@ impl Driver {
     }
 
     /// Writes the summaries of rejected and unsent messages, if they are due.
-    fn log_failures(&mut self, rejected: RejectionCounts) {
-        let previous = std::mem::replace(&mut self.rejected, rejected);
-        for ((kind, count), (_, before)) in rejected.into_iter().zip(previous) {
+    fn log_failures(&mut self, rejected: Counters) {
+        let now = Instant::now();
+        let mut previous = std::mem::replace(&mut self.rejected, rejected);
+        if now < self.started_at + INHERITED_REPLY_TIME {
+            previous.rejected_unsolicited = rejected.rejected_unsolicited;
+        }
+
+        for ((kind, count), (_, before)) in
+            rejected.suspicious().into_iter().zip(previous.suspicious())
+        {
             self.rejections.record_many(kind, count - before);
         }
 
-        let now = Instant::now();
         if let Some(messages) = self.rejections.due(now) {
             tracing::warn!(%messages, "invalid messages rejected");
         }

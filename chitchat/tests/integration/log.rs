@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat::transport::{Destination, OpenOptions, Transport, TransportSender};
+use chitchat::transport::{
+    Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
+};
 use chitchat_test_support::log::Log;
 use chitchat_test_support::size::quick_or_full;
 use tracing::Level;
 
-use crate::common::{live, spawn_at, until, virtual_node};
+use crate::common::{live, soon, spawn_at, until, virtual_node};
 
 fn record() -> Log {
     Log::start("", Level::INFO)
@@ -110,4 +112,37 @@ fn returning_from_main_with_a_running_node_is_no_error() {
     lines.take();
     drop(runtime);
     assert!(matches!(lines.take()[..], [(Level::INFO, _)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsolicited_replies_are_logged_unless_they_may_be_for_the_previous_process() {
+    let lines = record();
+    let network = MemoryNetwork::new(1);
+    let [a_addr, b_addr] = ["10.0.0.1:7280", "10.0.0.2:7280"].map(|addr| addr.parse().unwrap());
+    let options = OpenOptions::new("test", "relay", vec!["10.0.0.9:7280".parse().unwrap()]);
+    let (relay, mut inbox) = network.transport().open(options).await.unwrap();
+    let mut next_from = async |addr| loop {
+        if let Some(Inbound::Message(message)) = inbox.recv().await
+            && message.from.remote() == addr
+        {
+            break message.bytes;
+        }
+    };
+
+    // The relay holds back a reply until its recipient has restarted.
+    let _a = spawn_at(&network, "10.0.0.1", virtual_node("a")).await;
+    let b = spawn_at(&network, "10.0.0.2", virtual_node("b").seeds(["10.0.0.9:7280"])).await;
+    relay.send(&Destination::addr(a_addr), soon("b asks", next_from(b_addr)).await).unwrap();
+    let reply = soon("a replies", next_from(a_addr)).await;
+    b.shutdown().await.unwrap();
+    let b = spawn_at(&network, "10.0.0.2", virtual_node("b")).await;
+
+    for is_logged in [false, true] {
+        relay.send(&Destination::addr(b_addr), reply.clone()).unwrap();
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let logged = lines.take();
+        let has_line = logged.iter().any(|(_, line)| line.contains("1 x unsolicited replies"));
+        assert_eq!(has_line, is_logged, "{logged:#?}");
+    }
+    assert_eq!(b.stats().protocol.rejected_unsolicited, 2);
 }
