@@ -271,7 +271,8 @@ impl Driver {
         if let Some(line) = logging::report_line(&report, joined)
             && let Some(suppressed) = self.limiter.allow(line, now)
         {
-            logging::write_report(&report, &self.sender.stats(), suppressed);
+            let skipped = self.shared.core()?.seeds.skipped_family(&self.shared.local_addrs);
+            logging::write_report(&report, &self.sender.stats(), skipped, suppressed);
         }
 
         if let Report::Credentials(CredentialsReport::Reloaded { .. }) = &report {

@@ -12,9 +12,12 @@ use std::time::{Duration, SystemTime};
 
 use chitchat_protocol::message::Rejection;
 use chitchat_protocol::{Event, NodeHealth, NodeId, Notice};
-use chitchat_transport::{CredentialsReport, Report, TransportStats, UnreachableReason};
+use chitchat_transport::{
+    AddressFamily, CredentialsReport, Report, TransportStats, UnreachableReason,
+};
 
 use crate::error::CloseReason;
+use crate::seeds::missing_socket;
 
 /// Maximum number of similar lines per published snapshot. Further ones are summarised, so that a
 /// node that joins a cluster of thousands does not write thousands of lines.
@@ -436,8 +439,21 @@ pub fn fallback_hint(transport: &TransportStats) -> Option<&'static str> {
     is_quic.then_some("where UDP is blocked, the `auto` transport falls back to TCP")
 }
 
+/// Returns advice for a seed that neither replies nor refuses.
+fn timeout_hint(transport: &TransportStats) -> String {
+    let fallback = fallback_hint(transport).map(|hint| format!("; {hint}")).unwrap_or_default();
+    format!("check that the seed uses the same transport{fallback}")
+}
+
 /// Logs a report that [`report_line`] has classified.
-pub(crate) fn write_report(report: &Report, transport: &TransportStats, suppressed: u64) {
+///
+/// `skipped` is the address family of any seeds for which this node has no socket.
+pub(crate) fn write_report(
+    report: &Report,
+    transport: &TransportStats,
+    skipped: Option<AddressFamily>,
+    suppressed: u64,
+) {
     let ip_protocol = transport.ip_protocol.as_deref();
     match report {
         Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => tracing::warn!(
@@ -446,7 +462,9 @@ pub(crate) fn write_report(report: &Report, transport: &TransportStats, suppress
         Report::Unreachable { addr, reason, .. } => tracing::warn!(
             %addr, %reason, suppressed,
             firewall_must_allow = ip_protocol.map(|name| format!("{name} port {}", addr.port())),
-            hint = fallback_hint(transport),
+            hint = (*reason == UnreachableReason::TimedOut).then(|| timeout_hint(transport)),
+            skipped = skipped
+                .map(|family| format!("the {family} seeds, because {}", missing_socket(family))),
             "seed is unreachable: retrying until one responds"
         ),
         Report::RejectedByPeer { node_id, addr, reason } => tracing::warn!(
@@ -515,6 +533,31 @@ impl fmt::Display for Span {
             seconds @ 120..7_200 => write!(f, "{} min", seconds / 60),
             seconds @ 7_200..172_800 => write!(f, "{} h", seconds / 3_600),
             seconds => write!(f, "{} days", seconds / 86_400),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chitchat_test_support::log::Log;
+
+    use super::*;
+
+    #[test]
+    fn only_a_seed_that_times_out_gets_the_hint_about_udp_and_transports() {
+        let log = Log::start("", tracing::Level::WARN);
+        let addr = ([10, 0, 0, 1], 7280).into();
+        let mut quic = TransportStats::default();
+        quic.credentials_expire_at = Some(SystemTime::UNIX_EPOCH);
+        quic.ip_protocol = Some("UDP".into());
+
+        for reason in [UnreachableReason::Rejected, UnreachableReason::TimedOut] {
+            let has_hint = reason == UnreachableReason::TimedOut;
+            write_report(&Report::Unreachable { node_id: None, addr, reason }, &quic, None, 0);
+
+            let (_, line) = log.take().remove(0);
+            assert_eq!(line.contains("UDP is blocked"), has_hint, "{line}");
+            assert_eq!(line.contains("same transport"), has_hint, "{line}");
         }
     }
 }

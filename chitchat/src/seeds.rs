@@ -123,21 +123,33 @@ impl Seeds {
         self.by_name.values().any(|seed| seed.is_failing || seed.addrs.is_empty())
     }
 
-    /// Returns the seeds' address family, if they all have the same and none of `locals` has it.
-    fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
-        let mut families =
-            self.by_name.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr));
+    fn families(&self) -> impl Iterator<Item = AddressFamily> {
+        self.by_name.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr))
+    }
+
+    /// Returns the address family that some seeds have, but none of `locals`.
+    pub(crate) fn skipped_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
         let has_socket = |family| {
             locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
         };
+        self.families().find(|family| !has_socket(*family))
+    }
 
-        let first = families.clone().next()?;
-        if families.any(has_socket) { None } else { Some(first) }
+    /// Returns the seeds' address family, if they all have the same and none of `locals` has it.
+    fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
+        self.skipped_family(locals)
+            .filter(|skipped| self.families().all(|family| family == *skipped))
     }
 
     fn dns_names(&self) -> Vec<Arc<str>> {
         self.by_name.keys().filter(|name| name.parse::<SocketAddr>().is_err()).cloned().collect()
     }
+}
+
+/// Explains why the seeds of an address family are skipped, and how to change that.
+pub(crate) fn missing_socket(family: AddressFamily) -> String {
+    let any = if family == AddressFamily::V4 { "0.0.0.0" } else { "[::]" };
+    format!("this node has no {family} socket; add {any} to `listen`")
 }
 
 /// Replaces the seeds of a node.
@@ -349,12 +361,8 @@ impl Resolver {
         if missing != self.reported_family
             && let Some(family) = missing
         {
-            let any = if family == AddressFamily::V4 { "0.0.0.0" } else { "[::]" };
-            tracing::warn!(
-                ?listening,
-                "all seeds have only {family} addresses, but this node has no {family} socket; \
-                 add {any} to `listen`"
-            );
+            let problem = missing_socket(family);
+            tracing::warn!(?listening, "all seeds have only {family} addresses, but {problem}");
         }
         self.reported_family = missing;
     }

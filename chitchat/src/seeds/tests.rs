@@ -6,8 +6,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use chitchat_test_support::log::Log;
 use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::time::{sleep, timeout};
+use tracing::Level;
 
 use crate::{ChitchatConfig, ChitchatHandle, Notice, OperatorNotice};
 
@@ -194,5 +196,20 @@ async fn a_start_waits_for_a_silent_seed_only_if_it_is_configured_and_names_it()
         let node = start(&network, 2, &[NAME, &remembered[0], &remembered[1]]).await;
         super::mark_remembered_seeds(&node, &remembered);
         assert_eq!(awaited_seeds(&node).await, awaited);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_warning_about_an_unreachable_seed_mentions_the_skipped_ones() {
+    let skipped = "the IPv6 seeds, because this node has no IPv6 socket; add [::] to `listen`";
+    let log = Log::start("", Level::WARN);
+
+    for (other, is_skipped) in [("[2001:db8::1]:7280", true), ("10.0.0.9:7280", false)] {
+        let _node = start(&MemoryNetwork::new(1), 2, &["10.0.0.1:7280", other]).await;
+        sleep(seconds(2)).await;
+
+        let lines = log.take();
+        let (_, line) = lines.iter().find(|(_, line)| line.contains("is unreachable")).unwrap();
+        assert_eq!(line.contains(skipped), is_skipped, "{line}");
     }
 }
