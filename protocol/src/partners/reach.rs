@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{CONNECTION_LIFETIME, INITIAL_REST, MAX_REST};
+use crate::tuning::{CONNECTION_LIFETIME, INITIAL_REST, MAX_REST, REFRESH_WINDOW};
 
 /// Each further miss makes the rest this many times as long.
 const REST_GROWTH: u32 = 4;
@@ -23,6 +23,8 @@ pub(crate) struct Reach {
     tries: u8,
     /// When the latest attempt times out.
     due_at: Timestamp,
+    /// How many connections in a row have closed while they were waiting for a refresh (rule N6).
+    lost_connections: u8,
     /// This node contacted it before receiving anything from it, which makes it an unbiased sample
     /// of the members' reachability.
     pub(super) is_sample: bool,
@@ -34,6 +36,7 @@ impl Reach {
         asked_at: Timestamp::MIN,
         tries: 0,
         due_at: Timestamp::MIN,
+        lost_connections: 0,
         is_sample: false,
     };
 
@@ -51,6 +54,21 @@ impl Reach {
     pub(crate) fn record_message(&mut self, now: Timestamp) {
         self.heard_at = now;
         self.tries = 0;
+    }
+
+    /// Records whether a message has used the same connection as the previous one. Call this before
+    /// [`Reach::record_message`].
+    ///
+    /// This reveals a short idle timeout or a connection limit, at either end or in between.
+    pub(crate) fn record_connection(&mut self, is_same: bool, now: Timestamp) {
+        if REFRESH_WINDOW.contains(&now.since(self.heard_at)) {
+            self.lost_connections =
+                if is_same { 0 } else { self.lost_connections.saturating_add(1) };
+        }
+    }
+
+    pub(super) fn lost_connections(&self) -> u8 {
+        self.lost_connections
     }
 
     /// Clears the misses of a member that is alive again, since the network did not cause them.

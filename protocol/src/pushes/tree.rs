@@ -18,6 +18,8 @@
 use std::collections::BTreeMap;
 
 use crate::digest::fixed_hash;
+use crate::id::NodeId;
+use crate::members::{Member, Members};
 use crate::tuning::GROUP_SIZE;
 
 /// The depth of a node that serves the whole cluster.
@@ -91,6 +93,25 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
         fanout: usize,
         candidate: impl Fn(P) -> Candidate<R>,
     ) -> Recipients<P> {
+        self.choose(depth, fanout, false, candidate)
+    }
+
+    /// Chooses the recipients of a new tree as if some member were unreachable.
+    pub(super) fn redundant_recipients<R: Ord>(
+        &self,
+        fanout: usize,
+        candidate: impl Fn(P) -> Candidate<R>,
+    ) -> Recipients<P> {
+        self.choose(ROOT, fanout, true, candidate)
+    }
+
+    fn choose<R: Ord>(
+        &self,
+        depth: u32,
+        fanout: usize,
+        expects_gaps: bool,
+        candidate: impl Fn(P) -> Candidate<R>,
+    ) -> Recipients<P> {
         let group_depth = self.group_depth();
         if depth > group_depth {
             // The sender is in the group, and has served it.
@@ -119,7 +140,7 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
             best.truncate(fanout);
         }
 
-        let is_complete = subtrees.values().all(|best| !best.is_empty());
+        let is_complete = !expects_gaps && subtrees.values().all(|best| !best.is_empty());
         let count = if is_complete { 1 } else { fanout };
         let chosen = subtrees.into_values().flat_map(|best| best.into_iter().take(count));
         Recipients { peers: chosen.map(|(_, peer)| peer).collect(), is_complete }
@@ -169,6 +190,20 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
 
         depth
     }
+}
+
+/// Returns the live member with the lowest rank in each branch, followed by those of the group.
+///
+/// Members without a rank are left out.
+pub(crate) fn best_of_subtrees<R: Ord>(
+    own: Coordinate,
+    members: &Members,
+    rank: impl Fn(&Member) -> Option<R>,
+) -> Vec<(&NodeId, &Member)> {
+    let live = members.iter().filter(|(_, member)| member.is_live());
+    let peers = live.map(|(peer, member)| (member.coordinate(), (peer, member)));
+    let candidate = |(_, member)| rank(member).map_or(Candidate::Unreachable, Candidate::Reachable);
+    Tree { own, peers }.recipients(ROOT, 1, candidate).peers
 }
 
 /// Returns the depth at which `recipient` serves its branch after a push from `sender`.

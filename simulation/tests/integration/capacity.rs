@@ -134,8 +134,9 @@ fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
         let pair =
             |message: &Captured| (message.from.min(message.to), message.from.max(message.to));
         let connections = sim.tap.iter().flatten().map(pair).collect::<BTreeSet<_>>().len();
-        // Each node dials its six slots, and at first three peers. Without the wait there are over 900.
-        assert!((500..=820).contains(&connections), "seed {seed}: {connections}");
+        // Each node dials its five slots, about three peers for the tree (rule N6), and at first
+        // three others.
+        assert!((500..=1_050).contains(&connections), "seed {seed}: {connections}");
     }
 }
 

@@ -46,5 +46,6 @@ mod storm;
 mod syncing;
 mod topologies;
 mod transfer;
+mod upkeep;
 mod verdicts;
 mod watchers;

@@ -32,6 +32,19 @@ fn settled(mut sim: Sim, count: usize) -> Sim {
     sim
 }
 
+/// Starts 25 nodes whose rounds are too rare to keep the tree's connections open (rule N6).
+fn with_cold_tree(mut sim: Sim) -> Sim {
+    for host in 0..25 {
+        let mut config = Sim::config(&format!("node-{host}"));
+        config.gossip_interval = 2_500 * MS;
+        sim.add_host_with(config, Sim::CONNECTED, &[0]);
+        sim.start(host);
+        sim.run_for(100 * MS);
+    }
+    sim.run_rounds(40);
+    sim
+}
+
 fn is_bulk(sent: &Captured) -> bool {
     sent.bytes.len() > 2_500
 }
@@ -57,7 +70,7 @@ fn pulls(sim: &Sim) -> u64 {
 
 #[test]
 fn a_first_write_needs_no_pull_even_on_new_connections() {
-    let mut sim = settled(network(1, true), 25);
+    let mut sim = with_cold_tree(network(1, true));
     let pulls_of_joins = pulls(&sim);
     sim.set(3, "key", &text_of(LEN, 0));
     sim.run_for(25 * MS);
@@ -71,11 +84,11 @@ fn without_certificates_a_stream_is_only_pushed_along_a_validated_path() {
     let mut sim = network(1, true);
     sim.ca = None;
     sim.tap = Some(Vec::new());
-    let mut sim = settled(sim, 25);
+    let mut sim = with_cold_tree(sim);
     let written_at = sim.now();
     let pulls_of_joins = pulls(&sim);
     sim.set(3, "key", &text_of(LEN, 0));
-    sim.run_rounds(1);
+    sim.run_for(500 * MS);
     assert!(sim.all_equal());
     let pulled = pulls(&sim) - pulls_of_joins;
     assert!((1..24).contains(&pulled), "{pulled} readers lack a validated path");
