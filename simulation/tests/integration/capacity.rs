@@ -34,10 +34,10 @@ fn many_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
     }
 
     let count = 300;
-    // Rule P8: 16 peers at a time, of which one changes every minute.
+    // Rules P8 and N6: 15 peers at a time, of which one changes every minute.
     let mut sim = Sim::cluster_with(1, count, link(32), |config| {
         // With 60 rounds per minute and one request per round, a node contacts nearly all of its
-        // 16 peers.
+        // 15 peers.
         config.gossip_interval = Duration::from_secs(1);
     });
     sim.expect_within(12, "all see all", Sim::all_see_all);
@@ -65,7 +65,8 @@ fn many_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
     // A peer that has dialled may be asked too, because that needs no further connection (rule D9).
     for (node, asked) in &peers {
         let dialled = asked.iter().filter(|peer| !peers[peer].contains(node)).count();
-        assert!(dialled <= 19, "{node} has dialled {dialled} peers");
+        // Up to seven of them are its group (rule N6).
+        assert!(dialled <= 18 + 7, "{node} has dialled {dialled} peers");
     }
     assert!(sim.all_see_all() && sim.false_deaths() == 0);
 }

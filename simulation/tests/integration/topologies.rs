@@ -232,7 +232,7 @@ fn an_open_network_pays_for_none_of_this_whatever_its_round_trip() {
             let costs @ (bytes, connections, noticed) =
                 idle_costs(is_reliable, Duration::from_millis(one_way_ms));
             assert!(
-                bytes < 400 && connections < 14.0 && noticed < most_seconds,
+                bytes < 400 && connections < 17.5 && noticed < most_seconds,
                 "{one_way_ms} ms: {costs:?}"
             );
         }
