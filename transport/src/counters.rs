@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::error::SendError;
 use crate::inbox::InboxFull;
 use crate::small_mtu::{LatestSmallMtu, SmallMtu};
 use crate::stats::TransportStats;
+use crate::sync::lock;
 
 /// A counter that tasks can share.
 #[derive(Debug, Default)]
@@ -135,9 +136,4 @@ impl TransportCounters {
             ..TransportStats::default()
         }
     }
-}
-
-/// Locks a mutex and ignores poisoning, because nothing under these locks can panic halfway.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
 
@@ -16,6 +16,7 @@ use crate::inbound::{Inbound, InboundMessage, Report, UnreachableReason};
 use crate::inbox::{InboxFull, InboxGauge, InboxSender, InboxShare};
 use crate::reports::Reports;
 use crate::stats::TransportStats;
+use crate::sync::lock;
 
 /// Connects the tasks of a transport with its node.
 ///
@@ -270,11 +271,6 @@ impl EventSink {
     fn inbox(&self) -> MutexGuard<'_, Option<InboxSender>> {
         lock(&self.inbox)
     }
-}
-
-/// Locks a mutex and ignores poisoning, because nothing under these locks can panic halfway.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! limits their number, wakes the receiver, and signals when all senders are gone.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::contract::TransportReceiver;
 use crate::inbound::Inbound;
 use crate::lag::{Lag, OVERLOAD};
+use crate::sync::lock;
 
 /// Bytes charged for each entry on top of its length, so that empty messages fill the queue too.
 const ENTRY_OVERHEAD: usize = 64;
@@ -274,11 +275,6 @@ impl Drop for Inbox {
     fn drop(&mut self) {
         *lock(&self.fair_queue) = FairQueue::default();
     }
-}
-
-fn lock(fair_queue: &Mutex<FairQueue>) -> MutexGuard<'_, FairQueue> {
-    // Nothing that happens under this lock can panic half-way.
-    fair_queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns how many bytes an entry counts towards the limits.

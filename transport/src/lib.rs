@@ -83,6 +83,7 @@ mod reports;
 mod settings;
 mod small_mtu;
 mod stats;
+mod sync;
 mod unix_seconds;
 #[doc(hidden)]
 pub mod unwind;

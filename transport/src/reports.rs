@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::counters::TransportCounters;
 use crate::inbound::{Inbound, Report, UnreachableReason};
 use crate::inbox::InboxSender;
+use crate::sync::lock;
 
 /// Minimum time between two reports of one kind about one address. A failed address is dialled
 /// again within seconds, so a much shorter interval would report every dial. A much longer one
@@ -103,7 +104,7 @@ impl Reports {
         counters: &TransportCounters,
     ) -> bool {
         let now = Instant::now();
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = lock(&self.told);
 
         if let Some((kind, addr)) = subject {
             let recent = &mut told[kind as usize];

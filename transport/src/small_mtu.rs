@@ -4,11 +4,13 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+
+use crate::sync::lock;
 
 /// The minimum time before a finding is replaced and logged again.
 ///
@@ -74,7 +76,7 @@ pub(crate) struct LatestSmallMtu(Mutex<Option<(SmallMtu, Instant)>>);
 impl LatestSmallMtu {
     /// Stores a finding unless the previous one is recent, and returns whether it did.
     pub(crate) fn record(&self, found: SmallMtu) -> bool {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = lock(&self.0);
         let is_due = latest.is_none_or(|(_, at)| at.elapsed() >= REPEAT_AFTER);
         if is_due {
             *latest = Some((found, Instant::now()));
@@ -84,7 +86,7 @@ impl LatestSmallMtu {
 
     /// Returns the latest finding, unless it has expired.
     pub(crate) fn get(&self) -> Option<SmallMtu> {
-        let (found, at) = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (found, at) = (*lock(&self.0))?;
         (at.elapsed() < VALID_FOR).then_some(found)
     }
 }
