@@ -45,7 +45,11 @@ pub(crate) async fn listen<P: Includes<Quic>>(
 ) {
     while let Some(incoming) = listener.endpoint.accept().await {
         let addr = canonical(incoming.remote_address());
-        match hub.judge(addr, incoming.remote_address_validated()) {
+        let is_proven = incoming.remote_address_validated();
+        let needs_proof = !is_proven && hub.protocol.part().stalls.persist();
+        let verdict = if needs_proof { Verdict::Retry } else { hub.judge(addr, is_proven) };
+
+        match verdict {
             Verdict::Accept(place) => {
                 let wait = Wait {
                     socket: Some(Arc::clone(&listener.socket)),
@@ -84,9 +88,12 @@ async fn accept_handshake<P: Includes<Quic>>(
     config.crypto = quic.setup.server_crypto(&credentials, &rejection).map_err(|error| {
         ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
     })?;
+    if quic.stalls.persist() {
+        quic.setup.expect_slow_client(&mut config);
+    }
 
     let (connecting, guard) = guarded(|| incoming.accept_with(Arc::new(config)));
-    let handshake = async { connecting?.await };
+    let handshake = quic.stalls.watch(async { connecting?.await });
     let connection =
         handshake.await.map_err(|error| handshake_failed(&error, &rejection, Side::Server))?;
 

@@ -23,6 +23,8 @@ pub struct QuicConfig {
     /// Validation uses a QUIC Retry packet, and adds a round trip. `AutoTransport` caps this at
     /// half of `max_handshakes`. Default: 64. Limits: 1 to
     /// [`max_handshakes`](ConnectionConfig::max_handshakes).
+    ///
+    /// While handshakes keep stalling, all clients must validate their address.
     pub max_unproven_handshakes: usize,
 }
 

@@ -50,6 +50,7 @@ mod quinn_tasks;
 mod reset_key;
 mod setup;
 mod socket;
+mod stalls;
 mod timer;
 mod transport;
 

@@ -30,6 +30,7 @@ use crate::link::{QuicLink, QuicWire, drive, note_answers};
 use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
 use crate::socket::{SocketObserver, SteadySocket};
+use crate::stalls::Stalls;
 
 pub(crate) use dial::{dial, dial_afresh};
 
@@ -53,6 +54,7 @@ pub(crate) struct Quic {
     pub(crate) setup: Setup,
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
     pub(crate) sockets: OpenSockets,
+    pub(crate) stalls: Stalls,
     /// Counts the bulk messages that are being sent: each of them holds a clone.
     pub(crate) long_messages: Arc<()>,
     /// An MTU probe is running, or has just run. There is only one at a time.
@@ -79,7 +81,7 @@ impl Dial {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing that happens under these locks can panic half-way.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -91,6 +93,7 @@ impl Quic {
             setup,
             quinn_tasks: Arc::default(),
             sockets: OpenSockets::default(),
+            stalls: Stalls::default(),
             long_messages: Arc::default(),
             examines_mtu: AtomicBool::new(false),
             listeners: Mutex::default(),

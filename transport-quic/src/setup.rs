@@ -40,11 +40,11 @@ const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// would take a second, which is longer than a gossip interval; with this, it takes 300 ms. A much
 /// lower value would repeat handshake packets needlessly on ordinary long links.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
-/// The initial round-trip time for a peer that was busy.
+/// The initial round-trip time for a peer that was busy, and while handshakes [stall](crate::stalls).
 ///
-/// Such a peer answers late, and has to read each retransmission. With this value, the first comes
-/// after 1.8 s, which is longer than the peer lets a client wait.
-const INITIAL_RTT_IF_BUSY: Duration = Duration::from_millis(600);
+/// The answer will be late, and each retransmission delays it further. With this value, the first
+/// comes after 1.8 s, which is longer than a busy peer lets a client wait.
+const INITIAL_RTT_IF_SLOW: Duration = Duration::from_millis(600);
 /// An overtaken packet counts as lost this many round trips after it was sent. This replaces the
 /// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
 /// cuts the congestion window. With 1.25 round trips, a jitter of 10 ms still causes false losses.
@@ -64,8 +64,9 @@ const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 #[derive(Debug)]
 pub(crate) struct Setup {
     dialling: Arc<TransportConfig>,
-    dialling_busy: Arc<TransportConfig>,
+    dialling_slow: Arc<TransportConfig>,
     accepting: Arc<TransportConfig>,
+    accepting_slow: Arc<TransportConfig>,
 }
 
 /// The credentials cannot be used for QUIC, because there is no suitable cipher suite of TLS 1.3.
@@ -75,10 +76,14 @@ pub(crate) struct NoCipherSuite;
 
 impl Setup {
     pub(crate) fn new(config: &QuicConfig) -> Self {
-        let mut dialling_busy = transport(config, config.connections.keep_alive);
-        dialling_busy.initial_rtt(INITIAL_RTT_IF_BUSY);
+        let slow = |keep_alive| {
+            let mut transport = transport(config, keep_alive);
+            transport.initial_rtt(INITIAL_RTT_IF_SLOW);
+            Arc::new(transport)
+        };
         Self {
-            dialling_busy: Arc::new(dialling_busy),
+            dialling_slow: slow(config.connections.keep_alive),
+            accepting_slow: slow(None),
             dialling: Arc::new(transport(config, config.connections.keep_alive)),
             accepting: Arc::new(transport(config, None)),
         }
@@ -86,13 +91,13 @@ impl Setup {
 
     /// Returns the configuration for one dial.
     ///
-    /// If the peer's certificate is rejected, the reason is stored in `rejection`. `was_busy` is
-    /// whether the peer refused the previous dial because of overload.
+    /// If the peer's certificate is rejected, the reason is stored in `rejection`. `is_slow` is
+    /// whether the answer is expected to be late.
     pub(crate) fn client(
         &self,
         credentials: &Credentials,
         rejection: &RejectionSlot,
-        was_busy: bool,
+        is_slow: bool,
     ) -> Result<ClientConfig, NoCipherSuite> {
         let crypto = {
             let rejection = rejection.clone();
@@ -100,7 +105,7 @@ impl Setup {
         };
         let crypto = QuicClientConfig::try_from(crypto).map_err(|_| NoCipherSuite)?;
 
-        let transport = if was_busy { &self.dialling_busy } else { &self.dialling };
+        let transport = if is_slow { &self.dialling_slow } else { &self.dialling };
         let mut config = ClientConfig::new(Arc::new(crypto));
         config.transport_config(Arc::clone(transport));
         Ok(config)
@@ -117,6 +122,11 @@ impl Setup {
             .incoming_buffer_size(INCOMING_BUFFER)
             .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
         Ok(config)
+    }
+
+    /// Adapts the configuration for a client whose answer is expected to be late.
+    pub(crate) fn expect_slow_client(&self, config: &mut ServerConfig) {
+        config.transport_config(Arc::clone(&self.accepting_slow));
     }
 
     /// Returns the TLS configuration for one client. If its certificate is rejected, the reason is

@@ -10,6 +10,7 @@ use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
 use quinn::{Endpoint, Side};
 use quinn_proto::{ConnectionIdGenerator as _, RandomConnectionIdGenerator};
+use tokio::time::Instant;
 
 use crate::busy::FIRST_ID_LEN;
 use crate::ending::handshake_failed;
@@ -61,15 +62,17 @@ async fn connect<P: Includes<Quic>>(
 ) -> Result<Established<P>, ConnectError> {
     let quic = hub.protocol.part();
     let was_busy = hub.connections().backoffs.was_busy(addr);
+    let is_slow = was_busy || quic.stalls.persist();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
-    let mut config = quic.setup.client(&credentials, &rejection, was_busy).map_err(dial_error)?;
+    let mut config = quic.setup.client(&credentials, &rejection, is_slow).map_err(dial_error)?;
 
     // Choose the first connection id here, so that a "busy" answer can be matched to this dial.
     let first_id = RandomConnectionIdGenerator::new(FIRST_ID_LEN).generate_cid();
     config.initial_dst_cid_provider(Arc::new(move || first_id));
     let failure = quic.dial_failure(first_id, addr);
 
+    let begun = Instant::now();
     let server_name = credentials.server_name();
     let (connecting, guard) =
         guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
@@ -80,6 +83,7 @@ async fn connect<P: Includes<Quic>>(
     };
     let connection =
         connected.map_err(|error| handshake_failed(&error, &rejection, Side::Client))?;
+    quic.stalls.note_success(begun.elapsed());
 
     let leaf_epoch = credentials.leaf_epoch();
     verify(quic, connection, guard, PeerRole::Listener, Some(addr), expected.as_deref(), leaf_epoch)

@@ -1,5 +1,6 @@
 mod busy;
 mod socket;
+mod stalls;
 
 use std::time::Duration;
 
