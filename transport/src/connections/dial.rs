@@ -14,16 +14,19 @@ mod tests;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use crate::connections::answer::Lane;
 use crate::connections::code::CloseCode;
 use crate::connections::fallback;
 use crate::connections::hub::Hub;
 use crate::connections::link::{Link, PlannedClose};
+use crate::connections::part::Carrier;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
 use crate::connections::table::NextDial;
@@ -167,6 +170,19 @@ pub(crate) async fn attempt<P: Protocol>(
         ended = log_panic(dial) => ended.unwrap_or_else(|| Err(panicked())),
         () = attempt.expired() => Err(ConnectError::Unreachable(UnreachableReason::TimedOut)),
     }
+}
+
+/// Dials a node that is already connected, over the preferred carrier.
+///
+/// A failure is not reported and causes no backoff, because the node is reachable.
+pub(crate) async fn attempt_in_background<P: Protocol>(
+    hub: Arc<Hub<P>>,
+    addr: SocketAddr,
+    node_id: Arc<str>,
+) -> Result<Established<P>, ConnectError> {
+    let dial = P::dial(Arc::clone(&hub), addr, Some(node_id));
+    let owner = Owner::Lane(Arc::new(Lane::new(Carrier::Preferred)));
+    attempt(&hub, addr, owner, pin!(dial)).await
 }
 
 /// Backs off from `addr` after a failed dial, counts the failure, and reports it to the node.
