@@ -14,7 +14,7 @@ use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::{CloseCode, ConnectError, End, Established, Protocol};
 use chitchat_transport::errno::{Class, classify};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::frame::{Decoder, FRAME_LIMIT, GOODBYE, HEADER, Received, put_goodbye};
 use crate::link::TcpWire;
@@ -60,6 +60,7 @@ where
     S: RawStream,
 {
     let mut secured = security.dial(stream, expected).await?;
+    let secured_at = Instant::now();
 
     // A peer that rejects us may already have closed the connection, but its explanation can still
     // be read.
@@ -80,7 +81,8 @@ where
         return Err(ConnectError::AnotherNode(Arc::clone(node.node_id())));
     }
 
-    Ok(Established { node, dialled: Some(addr), wire: TcpWire::new(addr), stream: (stream, input) })
+    let wire = TcpWire::new(addr, secured_at.elapsed());
+    Ok(Established { node, dialled: Some(addr), wire, stream: (stream, input) })
 }
 
 /// Greets a peer that has dialled us.
@@ -94,6 +96,7 @@ where
     P: Protocol<Wire = TcpWire, Stream = (Stream<S>, BytesMut)>,
     S: RawStream,
 {
+    let begun = Instant::now();
     let mut secured = security.accept(stream).await?;
     let mut input = BytesMut::new();
     let peer_preface = read_preface(&mut secured.stream, &mut input, Side::Listener).await?;
@@ -106,7 +109,12 @@ where
         // Record the peer's listening port. The connection comes from an ephemeral one.
         remote.set_port(peer_preface.listens_on);
     }
-    Ok(Established { node, dialled: None, wire: TcpWire::new(remote), stream: (stream, input) })
+
+    // Without TLS, this end has not waited for a response to anything.
+    let round_trip =
+        if node.verified_node_id().is_some() { begun.elapsed() } else { Duration::ZERO };
+    let wire = TcpWire::new(remote, round_trip);
+    Ok(Established { node, dialled: None, wire, stream: (stream, input) })
 }
 
 async fn write(stream: &mut Stream<impl RawStream>, bytes: &[u8]) -> io::Result<()> {

@@ -34,6 +34,8 @@ pub(crate) type TcpLink<'a, W> = PartLink<'a, W, TcpWire>;
 #[derive(Debug)]
 pub struct TcpWire {
     remote: SocketAddr,
+    /// The round-trip time during the greeting, or zero if that had no round trip.
+    round_trip: Duration,
     /// Bytes have left the queue, but have not reached the operating system yet.
     writing: AtomicBool,
     /// `PING_NONE`, `PING_DUE` or `PING_SENT`.
@@ -49,9 +51,10 @@ pub struct TcpWire {
 impl TcpWire {
     /// Creates the state of a connection. `remote` is where the peer can be dialled, as far as
     /// known.
-    pub(crate) fn new(remote: SocketAddr) -> Self {
+    pub(crate) fn new(remote: SocketAddr, round_trip: Duration) -> Self {
         Self {
             remote,
+            round_trip,
             writing: AtomicBool::new(false),
             ping: AtomicU8::new(PING_NONE),
             pong_due: AtomicBool::new(false),
@@ -82,6 +85,10 @@ impl Wire for TcpWire {
 
     fn is_flushed(&self) -> bool {
         !self.writing.load(Ordering::Acquire)
+    }
+
+    fn __round_trip(&self) -> Duration {
+        self.round_trip
     }
 
     fn close(&self, code: CloseCode, reason: &str) {

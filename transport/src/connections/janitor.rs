@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::Lag;
 use crate::connections::code::CloseCode;
-use crate::connections::fallback;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
 use crate::connections::protocol::{Links, Protocol, Wire};
+use crate::connections::{fallback, families};
 
 /// The longest time between two checks. It is short compared with the timeouts that they enforce,
 /// and longer than the default gossip interval, so that a round usually triggers the check.
@@ -58,6 +58,8 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
 
         // In a transport with two protocols, try to move peers back to the preferred one.
         fallback::look_after(&hub, now);
+
+        families::look_after(&hub, now);
         hub.forget_unused(now);
 
         if let Some(failures) = hub.sink.summary() {

@@ -18,12 +18,13 @@ use crate::connections::allowance::SharedBucket;
 use crate::connections::code::CloseCode;
 use crate::connections::failover::Failover;
 use crate::connections::lock;
+use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
 use crate::connections::round_trip::RoundTrip;
 #[cfg(feature = "tls")]
 use crate::connections::trust::Proof;
-use crate::{InboxShare, ReplyPath};
+use crate::{Destination, InboxShare, ReplyPath};
 
 /// A connection is closed if the peer has not answered for this long, plus a round trip. A peer's
 /// transport answers within milliseconds even if its application is busy, so the rest is room for
@@ -94,7 +95,10 @@ pub struct Link<W> {
     /// The peer's share of the receive queue.
     pub(crate) inbox: Option<InboxShare>,
     pub(crate) round_trip: RoundTrip,
+    /// The round-trip time during the handshake, if measured. Later samples depend on the load.
+    pub(crate) first_round_trip: Option<Duration>,
     pub(crate) failover: Failover,
+    peer_addrs: Mutex<Option<Arc<[SocketAddr]>>>,
     established: Instant,
     received_at: Mutex<Instant>,
     sent_at: Mutex<Instant>,
@@ -132,6 +136,7 @@ impl<W: Wire> Link<W> {
     ) -> Self {
         let now = Instant::now();
         let LinkParts { token, queue, bucket, inbox } = parts;
+        let first_round_trip = Some(wire.__round_trip()).filter(|time| !time.is_zero());
         Self {
             token,
             node,
@@ -143,7 +148,9 @@ impl<W: Wire> Link<W> {
             stuck: Since::default(),
             inbox,
             round_trip: RoundTrip::default(),
+            first_round_trip,
             failover: Failover::default(),
+            peer_addrs: Mutex::default(),
             established: now,
             received_at: Mutex::new(now),
             sent_at: Mutex::new(now),
@@ -163,6 +170,18 @@ impl<W: Wire> Link<W> {
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.wire.remote()
+    }
+
+    /// Returns the peer's usable addresses, according to the latest message that listed any.
+    pub(crate) fn peer_addrs(&self) -> Option<Arc<[SocketAddr]>> {
+        lock(&self.peer_addrs).clone()
+    }
+
+    /// Records the destination of a message that is queued on this connection.
+    pub(crate) fn note_destination(&self, to: &Destination) {
+        if to.node_id().is_some() && !to.addrs().is_empty() {
+            *lock(&self.peer_addrs) = Some(Arc::clone(to.addrs()));
+        }
     }
 
     /// Returns when the last message arrived, or else when the handshake finished.
@@ -233,7 +252,11 @@ impl<W: Wire> Link<W> {
     /// flight, the answer to an earlier one ends the wait for the latest.
     pub(crate) fn response_time(&self) -> Duration {
         let usual_wait = self.failover.monitor().usual_wait();
-        usual_wait.max(self.wire.__round_trip())
+        match self.wire.__carrier() {
+            Carrier::Preferred => usual_wait.max(self.wire.__round_trip()),
+            // TCP's estimate is never updated, so one slow handshake would count for good.
+            Carrier::Fallback => usual_wait,
+        }
     }
 
     /// Returns whether an answer is so late that the hub is about to try another path to the peer.

@@ -48,6 +48,12 @@ impl DialOrder {
         order
     }
 
+    /// Puts `addr` first for `node`, and its family first for nodes that have not been dialled.
+    pub(crate) fn prefer(&mut self, addr: SocketAddr, node: &Arc<str>) {
+        self.latest = Some(addr);
+        self.by_node.put(Arc::clone(node), addr);
+    }
+
     /// Records a successful dial to `addr`.
     ///
     /// `node` is the expected node, if any, and `addr_count` the number of its addresses.

@@ -74,16 +74,17 @@ impl<W: Wire> Registry<W> {
     ///
     /// If the same side dialled both, the newer one wins, because that side had a reason to dial
     /// again. Otherwise, the one dialled by the smaller node id wins. Both ends agree without
-    /// negotiation.
+    /// negotiation. A connection whose close is already planned replaces none.
     pub(crate) fn admit(&mut self, link: Arc<Link<W>>) -> Vec<Surplus> {
         let token = link.token;
         let node_id = Arc::clone(link.node_id());
         let by_us = link.dialled.is_some();
+        let state = if link.is_ending() { State::Retired } else { State::Active };
 
         if let Some(addr) = link.dialled {
             self.by_addr.insert(addr, token);
         }
-        self.links.insert(token, Entry { link, state: State::Active });
+        self.links.insert(token, Entry { link, state });
         let tokens = self.by_node.entry(Arc::clone(&node_id)).or_default();
         let earlier = tokens.clone();
         tokens.push(token);
@@ -96,7 +97,8 @@ impl<W: Wire> Registry<W> {
 
         let mut surplus = Vec::new();
         let ours_wins = self.own_id < node_id;
-        for old in &earlier {
+        let rivals = if state == State::Active { &earlier[..] } else { &[] };
+        for old in rivals {
             let Some(entry) = self.links.get(old).filter(|entry| !entry.is_draining()) else {
                 continue;
             };
@@ -167,6 +169,11 @@ impl<W: Wire> Registry<W> {
     /// Returns the connection in use for a node.
     pub(crate) fn of_node(&self, node_id: &str) -> Option<&Arc<Link<W>>> {
         self.get(self.newest(node_id, State::Active)?)
+    }
+
+    /// Returns all connections to a node, oldest first.
+    pub(crate) fn all_of_node(&self, node_id: &str) -> impl Iterator<Item = &Arc<Link<W>>> {
+        self.by_node.get(node_id).into_iter().flatten().filter_map(|token| self.get(*token))
     }
 
     /// Returns the connection in use for the node at an address that we dialled.

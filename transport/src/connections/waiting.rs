@@ -111,7 +111,7 @@ impl WaitingRoom {
     ) -> Result<bool, SendError> {
         if let Some(waiting) = self.peers.get_mut(peer) {
             // Keep the known addresses if the new ones are a subset. Messages that are requeued
-            // from an ended connection name only its one address.
+            // from an ended connection may name only its one address.
             if !addrs.iter().all(|addr| waiting.addrs.contains(addr)) {
                 waiting.addrs = addrs;
             }

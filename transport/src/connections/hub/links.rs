@@ -12,13 +12,13 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::connections::code::CloseCode;
-use crate::connections::fallback;
 use crate::connections::hub::{Hub, Phase};
 use crate::connections::link::{Link, LinkParts};
 use crate::connections::protocol::{End, Established, Protocol, Wire as _};
 use crate::connections::queue::SendQueue;
 use crate::connections::tasks::log_panic;
 use crate::connections::waiting::Peer;
+use crate::connections::{fallback, families};
 use crate::{Destination, InboundMessage, UnreachableReason};
 
 /// A dial also counts as failed if the peer ends the connection within this time. It equals the
@@ -119,6 +119,7 @@ impl<P: Protocol> Hub<P> {
             return false;
         }
 
+        families::compare(&mut connections, link, reached);
         fallback::make_way(self, &mut connections, link, handshake);
         let dropped = connections.admit(link, reached, Instant::now());
         drop(connections);
@@ -167,8 +168,9 @@ impl<P: Protocol> Hub<P> {
         }
 
         // Queue the unsent messages for another connection to this node. If there is none, the node
-        // is dialled.
-        let to = Destination::node(Arc::clone(node_id), [addr]);
+        // is dialled, and not only at this address, which may belong to the slower family.
+        let peer_addrs = link.peer_addrs().unwrap_or_default();
+        let to = Destination::node(Arc::clone(node_id), peer_addrs.iter().copied().chain([addr]));
         for message in unsent {
             if self.enqueue(&to, message).is_err() {
                 self.sink.counters.dropped_sending.add(1);
