@@ -16,31 +16,25 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connections::answer::Lane;
-use crate::connections::code::CloseCode;
 use crate::connections::fallback;
 use crate::connections::hub::Hub;
-use crate::connections::link::{Link, PlannedClose};
+use crate::connections::link::Link;
 use crate::connections::part::Carrier;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
 use crate::connections::table::NextDial;
 use crate::connections::tasks::log_panic;
+use crate::connections::temporary;
 use crate::connections::waiting::Peer;
 use crate::{Report, UnreachableReason};
 
 pub(crate) use attempts::{Attempts, Owner};
 use attempts::{NodeDial, Prospect};
-
-/// How long a connection from [`explore`] stays open: long enough for both ends to learn each
-/// other's addresses. It must then close, because it may come from a port where this node does not
-/// listen.
-const EXPLORE_FOR: Duration = Duration::from_secs(10);
 
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
@@ -76,8 +70,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
         // The new connection is dropped, so that it does not replace one that works.
         hub.sink.counters.dropped_sending.add(dropped as u64);
     } else if let Some(link) = hub.add_link(established, Some(&peer), begun.elapsed()) {
-        let deadline = Instant::now() + EXPLORE_FOR;
-        link.plan_close(PlannedClose { code: CloseCode::Normal, by_us: false, deadline });
+        temporary::mark(&link);
     }
 }
 

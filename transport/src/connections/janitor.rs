@@ -16,7 +16,7 @@ use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
 use crate::connections::protocol::{Links, Protocol, Wire};
-use crate::connections::{fallback, families};
+use crate::connections::{fallback, families, temporary};
 
 /// The longest time between two checks. It is short compared with the timeouts that they enforce,
 /// and longer than the default gossip interval, so that a round usually triggers the check.
@@ -54,6 +54,7 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
                 close_if_due(link, now);
             }
         }
+        temporary::look_after(&hub, &links, now);
         evict(&links, hub.config.max_connections, now);
 
         // In a transport with two protocols, try to move peers back to the preferred one.

@@ -22,6 +22,7 @@ use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
 use crate::connections::round_trip::RoundTrip;
+use crate::connections::temporary::Review;
 #[cfg(feature = "tls")]
 use crate::connections::trust::Proof;
 use crate::{Destination, InboxShare, ReplyPath};
@@ -98,6 +99,8 @@ pub struct Link<W> {
     /// The round-trip time during the handshake, if measured. Later samples depend on the load.
     pub(crate) first_round_trip: Option<Duration>,
     pub(crate) failover: Failover,
+    /// Set if the connection was dialled from a temporary port.
+    pub(crate) review: Mutex<Option<Review>>,
     peer_addrs: Mutex<Option<Arc<[SocketAddr]>>>,
     established: Instant,
     received_at: Mutex<Instant>,
@@ -150,6 +153,7 @@ impl<W: Wire> Link<W> {
             round_trip: RoundTrip::default(),
             first_round_trip,
             failover: Failover::default(),
+            review: Mutex::default(),
             peer_addrs: Mutex::default(),
             established: now,
             received_at: Mutex::new(now),

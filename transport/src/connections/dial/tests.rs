@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::*;
+use crate::connections::temporary::{EXPLORE_FOR, MAX_KEPT};
 use crate::connections::{
     CloseCode, ConnectionConfig, End, Link, Links, OpenSockets, RemoteNode, Verdict, Wire, janitor,
 };
@@ -240,6 +242,25 @@ async fn a_fresh_dial_finds_another_node_and_replaces_no_connection() {
     assert!(harness.link("second").unwrap().queue.pop_small().is_some());
     sleep(EXPLORE_FOR + SECOND).await;
     assert!(harness.link("second").is_none() && !first.is_closing());
+}
+
+#[tokio::test(start_paused = true)]
+async fn few_temporary_connections_are_kept_and_only_while_their_address_is_silent() {
+    let harness = Harness::new();
+    for (port, node_id) in (10..).zip(["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"]) {
+        harness.hub.connections().backoffs.unreachable(addr(port), Instant::now());
+        harness.place(port, node_id, Duration::ZERO);
+        harness.send([Destination::addr(addr(port)).with_fresh_dial(true)]).await;
+        sleep(SECOND / 5).await;
+    }
+
+    harness.hub.protocol.0.lock().unwrap().clear();
+    sleep(EXPLORE_FOR + SECOND).await;
+    assert_eq!(harness.hub.stats().connections, MAX_KEPT);
+
+    harness.place(10, "behind the same balancer", Duration::ZERO);
+    sleep(EXPLORE_FOR * 2).await;
+    assert!(harness.link("a").is_none() && harness.link("b").is_some());
 }
 
 #[tokio::test(start_paused = true)]
