@@ -41,6 +41,7 @@ pub(super) enum Check {
     BoundedQueues,
     Settles,
     MessagesArrive,
+    UsesExpectedPath,
 }
 
 /// A deliberate bug in the scripted transport.
@@ -73,7 +74,12 @@ impl Check {
 
 /// A refusal must not be reported for an address at which the peer answers over any carrier.
 pub(super) fn refusal(network: &Network, from: usize, to: Endpoint) -> Result<(), Violation> {
-    let mut paths = network.carriers.list().iter().map(|&carrier| Path { from, to, carrier });
+    let mut paths = network.carriers.list().iter().map(|&carrier| Path {
+        from,
+        to,
+        carrier,
+        has_temporary_port: false,
+    });
     match paths.find(|path| network.has_answered_for(*path, REFUSALS_END_WITHIN)) {
         Some(path) => Check::NoFalseRefusal.fail(format!("{path} answers")),
         None => Ok(()),

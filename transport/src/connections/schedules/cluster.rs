@@ -12,7 +12,7 @@ use super::checks::{self, Check, Defect, QUEUE_BYTES, Violation};
 use super::network::{Endpoint, Network};
 use super::node::{Node, destination};
 use super::port::Port;
-use super::schedule::{Change, Schedule};
+use super::schedule::{Change, Expected, Schedule};
 use super::trace::Trace;
 use crate::connections::jitter;
 use crate::{Destination, TransportSender as _};
@@ -23,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const SETTLES_WITHIN: Duration = Duration::from_secs(50);
 /// How long the connections must stay the same. A broken one would be closed in this time.
 const STABLE_FOR: Duration = Duration::from_secs(6);
+/// How long the paths are observed. Any planned close would be carried out in this time.
+const OBSERVED_FOR: Duration = Duration::from_secs(20);
 
 struct Process {
     node: Arc<Node>,
@@ -57,6 +59,9 @@ impl Cluster {
             jitter::FIXED.set(Some(step.jitter));
             self.apply(step.change);
             self.run_for(step.pause).await?;
+            if let Some(expected) = step.expected {
+                self.observe(expected).await?;
+            }
         }
 
         for node in 0..schedule.nodes {
@@ -75,7 +80,10 @@ impl Cluster {
                     self.network.set_port(at, carrier, port);
                 }
             }
+            Change::StickFlows(node) => self.network.set_stuck_flows(node, true),
+            Change::MoveTo(family) => *self.network.moved_to.lock().unwrap() = Some(family),
             Change::Repair(node) => {
+                self.network.set_stuck_flows(node, false);
                 for &carrier in self.network.carriers.list() {
                     self.apply(Change::SetPorts(node, carrier, Port::Open));
                 }
@@ -93,7 +101,7 @@ impl Cluster {
             }
             Change::Flood { from, to } => {
                 for len in [QUEUE_BYTES / 10, QUEUE_BYTES / 2].repeat(5) {
-                    self.send(from, &destination(to), vec![b'x'; len].into());
+                    self.send(from, &destination(&self.network, to), vec![b'x'; len].into());
                 }
             }
         }
@@ -138,6 +146,21 @@ impl Cluster {
                 return Ok(());
             }
         }
+    }
+
+    /// Checks that all requests succeed for a while, and only over the expected paths.
+    async fn observe(&self, expected: Expected) -> Result<(), Violation> {
+        self.network.used_paths.lock().unwrap().clear();
+        let begun = Instant::now();
+        self.run_for(OBSERVED_FOR).await?;
+
+        let used_paths = self.network.used_paths.lock().unwrap();
+        if let Some(path) = used_paths.iter().find(|path| !expected.includes(**path)) {
+            return Check::UsesExpectedPath.fail(format!("{path} is not {expected:?}"));
+        }
+
+        let period = begun..Instant::now() - SECOND;
+        self.nodes().try_for_each(|node| checks::replies(node, &period))
     }
 
     async fn settle(&self) -> Result<(), Violation> {

@@ -13,6 +13,7 @@ mod checks;
 mod cluster;
 mod network;
 mod node;
+mod paths;
 pub(super) mod port;
 mod protocol;
 mod schedule;
@@ -48,13 +49,13 @@ fn number_from_env(name: &str) -> Option<u64> {
 }
 
 #[allow(clippy::print_stdout, reason = "it prints the trace on request")]
-fn check_seeds(carriers: Carriers, full_count: u64) {
+fn check_seeds(full_count: u64, schedule: impl Fn(u64) -> Schedule) {
     let only_seed = number_from_env("CHITCHAT_TEST_SEED");
     let count = number_from_env("CHITCHAT_TEST_SEEDS").unwrap_or(seeds_to_run(full_count));
 
     let mut failures = Vec::new();
     for seed in only_seed.map_or(0..count, |seed| seed..seed + 1) {
-        let (verdict, trace) = run(&Schedule::random(seed, carriers), None);
+        let (verdict, trace) = run(&schedule(seed), None);
         trace.save_fingerprint(seed);
         if only_seed.is_some() {
             println!("{trace}");
@@ -68,12 +69,12 @@ fn check_seeds(carriers: Carriers, full_count: u64) {
 
 #[test]
 fn hubs_with_two_carriers_pass_all_checks() {
-    check_seeds(Carriers::Both, 200);
+    check_seeds(200, |seed| Schedule::random(seed, Carriers::Both));
 }
 
 #[test]
 fn hubs_with_one_carrier_pass_all_checks() {
-    check_seeds(Carriers::PreferredOnly, 50);
+    check_seeds(50, |seed| Schedule::random(seed, Carriers::PreferredOnly));
 }
 
 /// Returns a schedule in which the preferred port of the second of two nodes changes after 10 s.
@@ -89,7 +90,9 @@ fn one_fault(port: Port, latency_millis: u64) -> Schedule {
         nodes: 2,
         latencies: [Duration::from_millis(latency_millis); 2],
         stagger: Duration::ZERO,
-        steps: changes.map(|change| Step { change, jitter: 0.5, pause: SECOND * 10 }).into(),
+        steps: changes
+            .map(|change| Step { change, jitter: 0.5, pause: SECOND * 10, expected: None })
+            .into(),
     }
 }
 

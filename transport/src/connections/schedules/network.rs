@@ -51,6 +51,8 @@ pub(super) struct Path {
     pub(super) from: usize,
     pub(super) to: Endpoint,
     pub(super) carrier: Carrier,
+    /// Whether the dialler uses another port than the one on which it listens.
+    pub(super) has_temporary_port: bool,
 }
 
 impl Path {
@@ -61,7 +63,7 @@ impl Path {
 
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { from, to, carrier } = self;
+        let Self { from, to, carrier, .. } = self;
         write!(f, "n{from} -> n{} ({}, {carrier:?})", to.node, ["IPv4", "IPv6"][to.family])
     }
 }
@@ -75,6 +77,8 @@ struct Host {
     /// `None` while the node is down.
     listener: Option<UnboundedSender<Socket>>,
     started_at: Instant,
+    /// Whether datagrams between its listening port and those of its peers are dropped.
+    has_stuck_flows: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +86,10 @@ pub(super) struct Network {
     pub(super) carriers: Carriers,
     pub(super) defect: Option<Defect>,
     pub(super) trace: Mutex<Trace>,
+    /// The path of each message since this was last cleared.
+    pub(super) used_paths: Mutex<Vec<Path>>,
+    /// The only family that the nodes advertise, after a move to another network.
+    pub(super) moved_to: Mutex<Option<usize>>,
     latencies: [Duration; FAMILIES],
     hosts: Vec<Mutex<Host>>,
     begun: Instant,
@@ -95,11 +103,14 @@ impl Network {
             impaired_at: Default::default(),
             listener: None,
             started_at: begun,
+            has_stuck_flows: false,
         };
         Self {
             carriers: schedule.carriers,
             defect,
             trace: Mutex::default(),
+            used_paths: Mutex::default(),
+            moved_to: Mutex::default(),
             latencies: schedule.latencies,
             hosts: (0..schedule.nodes).map(host).map(Mutex::new).collect(),
             begun,
@@ -136,8 +147,24 @@ impl Network {
         }
     }
 
+    pub(super) fn set_stuck_flows(&self, node: usize, are_stuck: bool) {
+        let mut host = self.hosts[node].lock().unwrap();
+        let were_stuck = std::mem::replace(&mut host.has_stuck_flows, are_stuck);
+        if were_stuck {
+            for impaired_at in &mut host.impaired_at {
+                impaired_at[Carrier::Preferred as usize] = Some(Instant::now());
+            }
+        }
+    }
+
     /// Returns the behaviour of the port at the end of `path`.
     pub(super) fn port(&self, path: Path) -> Port {
+        let is_stuck = |node: usize| self.hosts[node].lock().unwrap().has_stuck_flows;
+        let is_old_flow = path.carrier == Carrier::Preferred && !path.has_temporary_port;
+        if is_old_flow && (is_stuck(path.from) || is_stuck(path.to.node)) {
+            return Port::Silent;
+        }
+
         let host = self.hosts[path.to.node].lock().unwrap();
         match host.ports[path.to.family][path.carrier as usize] {
             // Firewalls and proxies outlive the node.

@@ -31,8 +31,11 @@ pub(super) struct Node {
     network: Arc<Network>,
 }
 
-pub(super) fn destination(node: usize) -> Destination {
-    Destination::node(NODE_IDS[node], Endpoint::all_of(node).map(Endpoint::addr))
+pub(super) fn destination(network: &Network, node: usize) -> Destination {
+    let moved_to = *network.moved_to.lock().unwrap();
+    let is_advertised = |at: &Endpoint| moved_to.is_none_or(|family| family == at.family);
+    let advertised = Endpoint::all_of(node).into_iter().filter(is_advertised);
+    Destination::node(NODE_IDS[node], advertised.map(Endpoint::addr))
 }
 
 impl Node {
@@ -97,7 +100,7 @@ impl Node {
     fn send_requests(&self, round: u32) {
         for peer in self.network.peers_of(self.index) {
             self.unanswered.lock().unwrap().insert((peer, round), Instant::now());
-            self.send(&destination(peer), format!("request {round}"));
+            self.send(&destination(&self.network, peer), format!("request {round}"));
         }
     }
 
@@ -120,7 +123,10 @@ impl Node {
         self.network.record(format!("n{}: receives {text:.12} from n{peer}", self.index));
 
         if let Some(round) = text.strip_prefix("request ") {
-            self.send(&destination(peer).with_reply(message.from), format!("reply {round}"));
+            self.send(
+                &destination(&self.network, peer).with_reply(message.from),
+                format!("reply {round}"),
+            );
         } else if let Some(round) = text.strip_prefix("reply ") {
             self.unanswered.lock().unwrap().remove(&(peer, round.parse().unwrap()));
         }

@@ -30,6 +30,12 @@ pub(super) struct Scripted<const HAS_FALLBACK: bool> {
     pub(super) running_dials: Arc<AtomicUsize>,
 }
 
+impl<const F: bool> Scripted<F> {
+    fn path(&self, addr: SocketAddr, carrier: Carrier) -> Path {
+        Path { from: self.node, to: Endpoint::at(addr), carrier, has_temporary_port: false }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct ScriptedWire {
     path: Path,
@@ -53,10 +59,7 @@ impl Wire for ScriptedWire {
     }
 
     fn __round_trip(&self) -> Duration {
-        match self.path.carrier {
-            Carrier::Preferred => self.network.latency(self.path) * 2,
-            Carrier::Fallback => Duration::ZERO,
-        }
+        self.network.latency(self.path) * 2
     }
 
     fn close(&self, code: CloseCode, _: &str) {
@@ -81,7 +84,12 @@ impl<const F: bool> Protocol for Scripted<F> {
             Some(Defect::LeaksTasks) => hub.spawn(pending()),
             _ => {}
         }
-        dial(&hub, addr, Carrier::Preferred).await
+        dial(&hub, hub.protocol.path(addr, Carrier::Preferred)).await
+    }
+
+    async fn dial_afresh(hub: Arc<Hub<Self>>, addr: SocketAddr) -> Dialled<F> {
+        let path = hub.protocol.path(addr, Carrier::Preferred);
+        dial(&hub, Path { has_temporary_port: true, ..path }).await
     }
 
     async fn dial_fallback(
@@ -89,7 +97,7 @@ impl<const F: bool> Protocol for Scripted<F> {
         addr: SocketAddr,
         _: Option<Arc<str>>,
     ) -> Dialled<F> {
-        dial(&hub, addr, Carrier::Fallback).await
+        dial(&hub, hub.protocol.path(addr, Carrier::Fallback)).await
     }
 
     fn __log_fallback(&self, event: FallbackEvent<'_>) {
@@ -154,19 +162,15 @@ impl<const F: bool> Drop for RunningDial<'_, F> {
     }
 }
 
-async fn dial<const F: bool>(
-    hub: &Hub<Scripted<F>>,
-    addr: SocketAddr,
-    carrier: Carrier,
-) -> Dialled<F> {
+async fn dial<const F: bool>(hub: &Hub<Scripted<F>>, path: Path) -> Dialled<F> {
     let network = &hub.protocol.network;
-    let path = Path { from: hub.protocol.node, to: Endpoint::at(addr), carrier };
+    let addr = path.to.addr();
     let round_trip = network.latency(path) * 2;
     let _running = RunningDial::begin(&hub.protocol, path);
 
     sleep(round_trip).await;
     let port = retransmit_until_response(hub, path).await;
-    port.respond(hub, addr, carrier).await?;
+    port.respond(hub, addr, path.carrier).await?;
 
     let (client, server) = Socket::pair(network, path);
     let listener = network.listener(path.to.node).ok_or(ConnectError::Gone)?;
@@ -237,6 +241,7 @@ fn send(link: &Link<ScriptedWire>, socket: &Socket, message: Bytes) {
     note_acknowledgement(link);
     link.wire.is_acknowledged.store(false, Relaxed);
     link.note_sent();
+    link.wire.network.used_paths.lock().unwrap().push(socket.path);
     socket.send(Frame::Message(message));
 }
 

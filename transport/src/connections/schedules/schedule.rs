@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::SECOND;
-use super::network::{Endpoint, FAMILIES};
+use super::network::{Endpoint, FAMILIES, Path};
 use super::port::Port;
 use crate::connections::__internal::Carrier;
 
@@ -34,7 +34,11 @@ pub(super) enum Change {
     SetPort(Endpoint, Carrier, Port),
     /// Changes a port at all addresses of a node.
     SetPorts(usize, Carrier, Port),
-    /// Opens all ports of a node.
+    /// Drops the datagrams between a node's listening port and those of its peers.
+    StickFlows(usize),
+    /// Makes all nodes advertise only this family.
+    MoveTo(usize),
+    /// Opens all ports of a node, and repairs its flows.
     Repair(usize),
     Crash(usize),
     /// Starts the nodes that have crashed.
@@ -60,6 +64,26 @@ pub(super) struct Step {
     pub(super) jitter: f64,
     /// The time until the next step.
     pub(super) pause: Duration,
+    /// If set, the pause is followed by a period in which all requests must succeed over such paths.
+    pub(super) expected: Option<Expected>,
+}
+
+/// A kind of path.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Expected {
+    Family(usize),
+    TemporaryPort,
+    ListeningPort,
+}
+
+impl Expected {
+    pub(super) fn includes(self, path: Path) -> bool {
+        match self {
+            Self::Family(family) => path.to.family == family,
+            Self::TemporaryPort => path.has_temporary_port,
+            Self::ListeningPort => !path.has_temporary_port,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -84,6 +108,7 @@ impl Schedule {
             change: random_change(rng, nodes, carriers),
             jitter: rng.random_range(0.5..1.0),
             pause: millis(rng, &[0..20, 20..500, 500..2_000, 2_000..6_000]),
+            expected: None,
         };
         Self { carriers, nodes, latencies, stagger, steps: (0..STEPS).map(step).collect() }
     }
@@ -110,11 +135,11 @@ fn random_change(rng: &mut StdRng, nodes: usize, carriers: Carriers) -> Change {
     }
 }
 
-fn pick<T: Clone>(rng: &mut StdRng, choices: &[T]) -> T {
+pub(super) fn pick<T: Clone>(rng: &mut StdRng, choices: &[T]) -> T {
     choices[rng.random_range(0..choices.len())].clone()
 }
 
-fn millis(rng: &mut StdRng, ranges: &[Range<u64>]) -> Duration {
+pub(super) fn millis(rng: &mut StdRng, ranges: &[Range<u64>]) -> Duration {
     let range = pick(rng, ranges);
     Duration::from_millis(rng.random_range(range))
 }
