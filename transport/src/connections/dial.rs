@@ -36,6 +36,10 @@ use crate::{Report, UnreachableReason};
 pub(crate) use attempts::{Attempts, Owner};
 use attempts::{NodeDial, Prospect};
 
+/// Why a dial has failed that got a response, but no handshake.
+pub(crate) const STALLED: &str = "the port is open, but the handshake stalled; check for a firewall \
+    that inspects TLS or drops large packets, a congested link, or a paused peer";
+
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
 pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
@@ -158,10 +162,20 @@ pub(crate) async fn attempt<P: Protocol>(
     let mut attempt = hub.attempts.begin(addr, prospect, owner);
 
     let panicked = || ConnectError::Unreachable(UnreachableReason::Other("panicked".into()));
-    tokio::select! {
+    let ended = tokio::select! {
         biased;
         ended = log_panic(dial) => ended.unwrap_or_else(|| Err(panicked())),
         () = attempt.expired() => Err(ConnectError::Unreachable(UnreachableReason::TimedOut)),
+    };
+
+    match ended {
+        // A peer whose own timeout expires first closes the connection.
+        Err(ConnectError::Gone | ConnectError::Unreachable(UnreachableReason::TimedOut))
+            if attempt.has_stalled() =>
+        {
+            Err(ConnectError::Unreachable(UnreachableReason::Other(STALLED.into())))
+        }
+        ended => ended,
     }
 }
 

@@ -463,3 +463,31 @@ async fn a_refusal_from_before_an_answer_causes_no_later_failover() {
     harness.ask("a").await;
     assert_eq!(harness.hub.stats().connections_opened, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_handshake_is_told_apart_from_a_silent_port() {
+    let stalled = "the port is open, but the handshake stalled; ";
+    for (ends_after, has_responded, expected) in [
+        (SECOND * 60, false, "timed out"),
+        (SECOND * 60, true, stalled),
+        // The peer's timeout is shorter than ours.
+        (SECOND * 5, true, stalled),
+        (MOMENT, true, "connection lost"),
+    ] {
+        let Harness { hub, mut inbox } = Harness::new();
+        let dial = Box::pin(async {
+            if has_responded {
+                hub.dial_answered(addr(7));
+            }
+            sleep(ends_after).await;
+            Err(ConnectError::Gone)
+        });
+        let error = attempt(&hub, addr(7), Owner::Seed, dial).await.unwrap_err();
+        record_failure(&hub, addr(7), None, error);
+
+        let Some(Inbound::Report(Report::Unreachable { reason, .. })) = inbox.try_recv() else {
+            panic!("no report")
+        };
+        assert!(reason.to_string().starts_with(expected), "{reason}");
+    }
+}
