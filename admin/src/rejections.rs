@@ -38,6 +38,8 @@ pub(crate) struct Rejections {
     last: Mutex<BTreeMap<Cause, (Instant, String)>>,
     /// The last seed that had no time for a handshake.
     busy_seed: Mutex<Option<(Instant, SocketAddr)>>,
+    /// The last failure of a seed that came with its own remedy, after a semicolon.
+    seed_failure: Mutex<Option<(Instant, String)>>,
 }
 
 impl Rejections {
@@ -47,6 +49,7 @@ impl Rejections {
             node: node.clone(),
             last: Mutex::default(),
             busy_seed: Mutex::default(),
+            seed_failure: Mutex::default(),
         });
         let weak = Arc::downgrade(&rejections);
         let notices = Arc::new(AsyncMutex::new(node.notices()));
@@ -75,14 +78,31 @@ impl Rejections {
         }
         if let OperatorNotice::Transport(Report::Unreachable { node_id: None, addr, reason }) =
             &notice
-            && *reason == UnreachableReason::Busy
         {
-            *self.busy_seed.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some((Instant::now(), *addr));
+            self.record_unreachable_seed(*addr, reason);
         } else if let Some((cause, details)) = classify(notice) {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
             last.insert(cause, (Instant::now(), details));
         }
+    }
+
+    fn record_unreachable_seed(&self, addr: SocketAddr, reason: &UnreachableReason) {
+        let now = Instant::now();
+        match reason {
+            UnreachableReason::Busy => {
+                *self.busy_seed.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, addr));
+            }
+            UnreachableReason::Other(reason) if reason.contains("; ") => {
+                *self.seed_failure.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some((now, format!("at {addr}, {reason}")));
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn seed_failure(&self) -> Option<String> {
+        let last = self.seed_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        last.as_ref().filter(|(at, _)| at.elapsed() < LIFETIME).map(|(_, text)| text.clone())
     }
 
     pub(crate) fn busy_seed(&self) -> Option<SocketAddr> {

@@ -459,6 +459,14 @@ pub(crate) fn write_report(
         Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => tracing::warn!(
             %addr, suppressed, "seed is busy: waiting for a turn; if this lasts, give it more CPU time"
         ),
+        // This reason has its own advice, after a semicolon.
+        Report::Unreachable { addr, reason: UnreachableReason::Other(reason), .. }
+            if reason.contains("; ") =>
+        {
+            tracing::warn!(
+                %addr, %reason, suppressed, "seed is unreachable: retrying until one responds"
+            );
+        }
         Report::Unreachable { addr, reason, .. } => tracing::warn!(
             %addr, %reason, suppressed,
             firewall_must_allow = ip_protocol.map(|name| format!("{name} port {}", addr.port())),

@@ -48,6 +48,8 @@ pub(super) struct Facts<'a> {
     pub(super) members: BTreeMap<NodeId, NodeHealth>,
     pub(super) rejections: Vec<(Cause, String)>,
     pub(super) busy_seed: Option<SocketAddr>,
+    /// Why a seed cannot be reached and what to do, if the transport has reported both.
+    pub(super) seed_failure: Option<String>,
     /// The time since the start, without pauses of this process: those have no gossip rounds.
     pub(super) time_awake: Duration,
     pub(super) has_expired: bool,
@@ -82,6 +84,7 @@ impl Facts<'_> {
             members,
             rejections: checkup.rejections.recent(),
             busy_seed: checkup.rejections.busy_seed(),
+            seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.since.elapsed().min(interval.saturating_mul(rounds)),
             has_expired: expires_at.is_some_and(|at| at < SystemTime::now()),
             has_address_warning: !stats.address_warnings.is_empty(),

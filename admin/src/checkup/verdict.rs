@@ -232,10 +232,12 @@ impl Facts<'_> {
         } else {
             ""
         };
-        let remedy = &format!(
+        let general_advice = format!(
             "{first_step}check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)
         );
+        let remedy = self.seed_failure.as_ref().unwrap_or(&general_advice);
+
         let finding = if self.time_awake < ALONE_AFTER {
             Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).transient()
         } else {

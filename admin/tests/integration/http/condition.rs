@@ -8,6 +8,7 @@ use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{NodeCondition, ProblemKind, WriteResult};
 use chitchat_admin::{Access, Admin};
+use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::soon;
 use tokio::time::{advance, sleep};
@@ -282,4 +283,35 @@ async fn a_node_whose_seed_is_busy_says_so_and_blames_no_firewall() {
     let problem = expect(&app, false, None).await.problems.remove(0);
     assert_eq!((&*problem.reason, problem.details), ("the seed is busy", Some(seed.to_string())));
     assert!(!problem.remedy.contains("firewall"), "{}", problem.remedy);
+}
+
+/// Responds to each QUIC packet with the header of a handshake packet, and nothing more.
+async fn stalling_seed(socket: tokio::net::UdpSocket) {
+    let mut packet = [0; 1_500];
+    while let Ok((_, client)) = socket.recv_from(&mut packet).await {
+        let header = [&[0xe0, 0, 0, 0, 1], &packet[26..35], &[0]].concat();
+        socket.send_to(&header, client).await.expect("the header is sent");
+    }
+}
+
+#[test]
+fn a_node_whose_handshake_stalls_blames_no_blocked_port() {
+    in_virtual_time(async {
+        let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
+        let seed = socket.local_addr().expect("an address");
+        tokio::spawn(stalling_seed(socket));
+
+        let ca = chitchat::tls::ClusterCa::generate("test").expect("a CA");
+        let identity = ca.issue("b").expect("a certificate").tls_config().expect("an identity");
+        let builder = ChitchatConfig::builder("test", "b").listen(["127.0.0.1:0"]).tokio_clock();
+        let config = builder.seeds([seed]).build().expect("a configuration");
+        let node = chitchat::spawn(config, chitchat::quic::QuicTransport::new(identity)).await;
+        let app = app(&node.expect("the node starts"));
+
+        // The dial times out after 10 s.
+        sleep(Duration::from_secs(12)).await;
+        let problem = expect(&app, true, Some(ProblemKind::Alone)).await.problems.remove(0);
+        assert!(problem.remedy.contains("the handshake stalled"), "{}", problem.remedy);
+        assert!(!problem.remedy.contains("blocks"), "{}", problem.remedy);
+    });
 }
