@@ -29,7 +29,7 @@ use tokio::time::Instant;
 /// less room, the table would forget which addresses work, and ignore ICMP errors about the evicted
 /// ones.
 const MAX_ADDRS: usize = 16_384;
-/// Half of `MAX_ADDRS`, because only peers with at least two addresses have an entry. An evicted
+/// Half of `MAX_ADDRS`, because an entry only matters with at least two addresses. An evicted
 /// peer has its address chosen again, and its count of unanswered messages is lost.
 const MAX_PEERS: usize = 8_192;
 
@@ -99,7 +99,7 @@ enum PeerKey {
     Addrs(Arc<[SocketAddr]>),
 }
 
-/// The address in use for a peer that has several, and the messages that it has not answered.
+/// The address in use for a peer, and the messages that it has not answered.
 #[derive(Debug)]
 struct PeerState {
     current: SocketAddr,
@@ -148,8 +148,9 @@ impl PathTable {
         let usable = self.usable_addrs(to, now);
         let addr = match usable[..] {
             [] => return None,
-            // There is nothing to choose or to remember.
-            [only] if to.addrs().len() == 1 => only,
+            // There is nothing to choose or to remember. A node's only address is remembered, so
+            // that it stays in use when the test of another family adds a second.
+            [only] if to.addrs().len() == 1 && to.node_id().is_none() => only,
             _ => self.choose_among(&usable, to, now)?,
         };
 

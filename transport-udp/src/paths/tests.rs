@@ -121,6 +121,21 @@ fn the_address_last_heard_from_is_preferred() {
 }
 
 #[test]
+fn a_peer_that_gains_a_second_family_keeps_its_working_address() {
+    for (first, tested) in [(V4, V6), (V6, V4)] {
+        let mut table = dual_stack();
+        let now = Instant::now();
+        table.choose(&Destination::node("peer", [addr(first)]), now);
+        table.heard(addr(first), now);
+
+        let later = now + secs(1);
+        table.choose(&Destination::addr(addr(tested)), later);
+        table.heard(addr(tested), later);
+        assert_eq!(table.pick(&peer(), later), Some(addr(first)));
+    }
+}
+
+#[test]
 fn an_unreachable_address_gives_way_at_once_and_is_reported_once() {
     let mut table = dual_stack();
     let now = Instant::now();
