@@ -42,6 +42,7 @@ mod slow_links;
 mod spoofing;
 mod stale_seeds;
 mod stale_ttls;
+mod stopped_readers;
 mod storm;
 mod syncing;
 mod topologies;

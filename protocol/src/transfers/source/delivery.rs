@@ -26,6 +26,8 @@ pub(super) struct Delivery {
     pub(super) sent: usize,
     /// Whether everything has been sent, so that only the receipt is outstanding.
     pub(super) has_sent_all: bool,
+    /// Whether the link has been reserved for it, which happens at most once.
+    pub(super) was_reserved: bool,
     /// The window of the current reply, if that is a stream.
     pub(super) window: Option<EarnedWindow>,
 }
@@ -40,6 +42,7 @@ impl Delivery {
             expected,
             sent: 0,
             has_sent_all: false,
+            was_reserved: false,
             window: None,
         }
     }

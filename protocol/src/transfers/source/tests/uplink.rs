@@ -52,6 +52,19 @@ impl Fixture {
         windows.iter().sum()
     }
 
+    /// Returns a source whose slow uplink is reserved for "leader", while "b" is waiting.
+    fn reserved() -> Fixture {
+        let mut fixture = Fixture::new("owner", 5 * LEN);
+        for reader in ["leader", "b", "c"] {
+            fixture.push(reader);
+        }
+        fixture.send("leader", credit(1));
+
+        fixture.wait(INTERVAL);
+        assert_eq!(fixture.send("b", credit(1)), ["b busy"]);
+        fixture
+    }
+
     /// Sends everything that is allowed now, and returns the size of the values in it.
     fn drain_bytes(&mut self) -> usize {
         let batches = std::iter::from_fn(|| self.source.poll(&self.log, self.now));
@@ -212,6 +225,47 @@ fn on_a_slow_uplink_only_the_leader_continues_unless_it_is_paused() {
         assert_eq!(fixture.send("b", credit(1))[0], expected);
         assert_eq!(fixture.send("leader", credit(4))[0], "leader part");
     }
+}
+
+#[test]
+fn a_stalled_leader_keeps_its_slot_but_lets_a_waiting_reader_pass() {
+    let mut fixture = Fixture::reserved();
+    fixture.wait(2 * INTERVAL);
+
+    assert_eq!(fixture.drain(), ["b ready"]);
+    assert_eq!(fixture.send("c", credit(1)), ["c busy"]);
+    assert_eq!(fixture.send("b", PULL)[0], "b part");
+    assert_eq!(fixture.send("leader", credit(4))[0], "leader part");
+}
+
+#[test]
+fn the_link_is_not_reserved_again_for_a_leader_that_has_stopped() {
+    let mut fixture = Fixture::reserved();
+    fixture.wait(6 * INTERVAL);
+    assert_eq!(fixture.send("b", PULL)[0], "b part");
+}
+
+#[test]
+fn a_dead_leader_makes_room_immediately() {
+    let mut fixture = Fixture::reserved();
+    fixture.source.release_reader("leader", fixture.now);
+
+    assert_eq!(fixture.drain(), ["b ready"]);
+    assert_eq!(fixture.send("b", PULL)[0], "b part");
+}
+
+#[test]
+fn the_link_is_reserved_by_what_was_confirmed_rather_than_sent() {
+    let mut fixture = Fixture::new("owner", 5 * LEN);
+    for reader in ["slow", "fast", "c"] {
+        fixture.push(reader);
+    }
+    fixture.send("slow", credit(1));
+    fixture.send("fast", credit(1));
+
+    fixture.wait(INTERVAL);
+    assert_eq!(fixture.send("fast", credit(4))[0], "fast part");
+    assert_eq!(fixture.send("slow", credit(2)), ["slow busy"]);
 }
 
 #[test]
