@@ -13,6 +13,7 @@ mod expiry;
 mod families;
 mod forged_refusals;
 mod forget;
+mod full_queues;
 mod hostile;
 mod identity;
 mod incarnations;

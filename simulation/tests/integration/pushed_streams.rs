@@ -216,7 +216,6 @@ fn a_prompt_receipt_does_not_count_for_another_path() {
     assert!(matches!(kilobytes, [32..=34, 95..110]), "{kilobytes:?}");
 }
 
-/// Larger bursts and slower links are a known limit; see `docs/operating.md`.
 #[test]
 fn a_first_write_behind_a_traffic_shaper_does_not_get_its_writer_marked_dead() {
     for (kbit, burst_kib) in [(400, 32), (1_000, 64)] {
