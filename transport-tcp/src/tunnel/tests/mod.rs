@@ -15,7 +15,9 @@ use chitchat_transport::{
     Destination, Inbound, InboundMessage, Report, TransportReceiver, TransportSender,
     UnreachableReason,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream, duplex};
+use tokio::io::{
+    AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream, Join, ReadHalf, duplex, join, split,
+};
 use tokio::time::{Instant, sleep};
 
 use super::*;
@@ -132,6 +134,43 @@ async fn nodes_connect_through_a_buffer_of_one_byte() {
 
     b.sender.send(&Destination::reply(request.from), "reply".into()).unwrap();
     assert_eq!(a.message().await.peer.as_deref(), Some("b"));
+}
+
+/// The parts of a transfer count as heartbeats, so they must not wait for each other.
+#[tokio::test(start_paused = true)]
+async fn parts_that_are_sent_together_arrive_one_by_one_on_a_slow_link() {
+    let pipes = Pipes::new(1_024);
+    let mut b = pipes.open("b");
+    let network = pipes.clone();
+    let connector = move |to: Target| ready(network.connect(to.addr).map(throttled));
+    let a = pipes.open_with("a", TunnelTransport::new(pipes.identity("a"), connector));
+
+    for _ in 0..4 {
+        a.sender.send(&Destination::node("b", [b.addr]), vec![7; 4_000].into()).unwrap();
+    }
+    let mut previous = Instant::now();
+    for _ in 0..4 {
+        b.message().await;
+        assert!(Instant::now() > previous);
+        previous = Instant::now();
+    }
+}
+
+/// Limits the writes to a stream to 100 KB/s.
+fn throttled(stream: BufWriter<DuplexStream>) -> Join<ReadHalf<DuplexStream>, DuplexStream> {
+    let (incoming, mut outgoing) = split(stream.into_inner());
+    let (input, mut queue) = duplex(1_000);
+
+    tokio::spawn(async move {
+        let mut packet = [0; 1_000];
+        while let Ok(len @ 1..) = queue.read(&mut packet).await {
+            sleep(Duration::from_millis(10)).await;
+            if outgoing.write_all(&packet[..len]).await.is_err() {
+                break;
+            }
+        }
+    });
+    join(incoming, input)
 }
 
 #[tokio::test(start_paused = true)]
