@@ -38,11 +38,11 @@ pub(crate) enum GossipKind<'m> {
     /// A message from a reader to its source. `held` has one element for each log in the digest.
     Pull { step: PullStep, window: Window, held: &'m [Held] },
     /// A message of the reply to a pull.
-    Part(Delivery),
+    Part(PullReply),
     /// The last message of such a reply, from a source that has more but sends none of it now.
-    Busy(Delivery),
+    Busy(PullReply),
     /// A source invites the next pull, usually after it has been busy.
-    Ready(Delivery),
+    Ready(PullReply),
 }
 
 /// The result of looking up the number that a message echoes.
@@ -90,7 +90,7 @@ pub(crate) enum PullStep {
 
 /// The properties that all messages in the reply to a pull share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Delivery {
+pub(crate) struct PullReply {
     /// Whether the reply is only used to measure throughput, and is not applied (rule T3).
     pub(crate) is_trial: bool,
     /// The largest credit that the source uses, in bytes; `None` if it sends a train.
@@ -147,14 +147,14 @@ impl<'m> GossipKind<'m> {
         // A reply in version 1 is ordinary gossip, in which `wants` asks for a follow-up.
         let is_stream = gossip.wants > 0 && version >= Version::V2;
         let max_credit = is_stream.then_some(gossip.wants);
-        let delivery = Delivery { is_trial: echo.is_trial, max_credit };
+        let reply = PullReply { is_trial: echo.is_trial, max_credit };
 
         if matches!(annex, Some(Annex::Busy)) {
-            GossipKind::Busy(delivery)
+            GossipKind::Busy(reply)
         } else if gossip.part.index > 0 && gossip.give.is_empty() {
-            GossipKind::Ready(delivery)
+            GossipKind::Ready(reply)
         } else {
-            GossipKind::Part(delivery)
+            GossipKind::Part(reply)
         }
     }
 
@@ -175,15 +175,15 @@ impl<'m> GossipKind<'m> {
 
     /// Returns whether the message replies to a request or a pull.
     pub(crate) fn is_reply(self) -> bool {
-        matches!(self, GossipKind::Reply(_)) || self.delivery().is_some()
+        matches!(self, GossipKind::Reply(_)) || self.pull_reply().is_some()
     }
 
     /// Returns the properties of the reply, if the message replies to a pull.
-    pub(crate) fn delivery(self) -> Option<Delivery> {
+    pub(crate) fn pull_reply(self) -> Option<PullReply> {
         match self {
-            GossipKind::Part(delivery)
-            | GossipKind::Busy(delivery)
-            | GossipKind::Ready(delivery) => Some(delivery),
+            GossipKind::Part(reply) | GossipKind::Busy(reply) | GossipKind::Ready(reply) => {
+                Some(reply)
+            }
             _ => None,
         }
     }
