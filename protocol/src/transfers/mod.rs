@@ -6,10 +6,11 @@
 //! single [`Source`], and tells all other peers not to send it. Both are state machines that take
 //! events and the current time, and return the messages to send.
 //!
-//! - **Only one layer controls the rate.** On a connection-oriented transport, the reply is a
-//!   *stream*: the transport sets the speed, and the reader only renews the source's *credit*, the
-//!   limit on unacknowledged bytes. On a datagram transport, the reader requests one *train* at a
-//!   time, which is a burst of messages (*parts*) with a size limit (*window*).
+//! - **Both ends limit the bytes in flight.** On a connection-oriented transport, the reply is a
+//!   *stream*: the reader renews the source's *credit*, the limit on unacknowledged bytes, and the
+//!   transport sets the speed within it. On a datagram transport, the reader requests one *train*
+//!   at a time, which is a burst of messages (*parts*) with a size limit (*window*). The source may
+//!   send less, because all of its readers share its uplink.
 //! - **The reader stays with a source that delivers.** Other peers are measured alongside it, and
 //!   take over only if they are much faster.
 //! - **The nearest peer is preferred**, so a log enters each site, such as a data centre, only
