@@ -553,7 +553,7 @@ mod tests {
 
     #[test]
     fn only_a_seed_that_times_out_gets_the_hint_about_udp_and_transports() {
-        let log = Log::start("", tracing::Level::WARN);
+        let log = Log::start("chitchat", tracing::Level::INFO);
         let addr = ([10, 0, 0, 1], 7280).into();
         let mut quic = TransportStats::default();
         quic.credentials_expire_at = Some(SystemTime::UNIX_EPOCH);

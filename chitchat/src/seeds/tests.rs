@@ -202,7 +202,7 @@ async fn a_start_waits_for_a_silent_seed_only_if_it_is_configured_and_names_it()
 #[tokio::test(start_paused = true)]
 async fn the_warning_about_an_unreachable_seed_mentions_the_skipped_ones() {
     let skipped = "the IPv6 seeds, because this node has no IPv6 socket; add [::] to `listen`";
-    let log = Log::start("", Level::WARN);
+    let log = Log::start("chitchat", Level::INFO);
 
     for (other, is_skipped) in [("[2001:db8::1]:7280", true), ("10.0.0.9:7280", false)] {
         let _node = start(&MemoryNetwork::new(1), 2, &["10.0.0.1:7280", other]).await;
