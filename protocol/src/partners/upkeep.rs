@@ -50,6 +50,8 @@ enum Need {
     Refresh {
         quiet_for: Duration,
     },
+    /// A member that has missed a reply comes first, or the node would try its whole branch.
+    Retry,
     Dial(PushRank),
 }
 
@@ -106,7 +108,7 @@ impl Partners {
                     quietest = quietest.max(Some((quiet_for, peer)))
                 }
                 // The smallest subtree wins, because gossip is likely to connect the large ones.
-                Some(Need::Dial(_)) => to_dial = Some(peer),
+                Some(Need::Retry | Need::Dial(_)) => to_dial = Some(peer),
                 Some(Need::Nothing) | None => {}
             }
         }
@@ -135,6 +137,10 @@ impl Partners {
         }
 
         let rank = self.rank_for_push(network, member, true)?;
+        if reach.misses(now) > 0 {
+            return Some(Need::Retry);
+        }
+
         let is_open = REFRESH_WINDOW.contains(&quiet_for);
         Some(if is_open { Need::Refresh { quiet_for } } else { Need::Dial(rank) })
     }
