@@ -47,8 +47,10 @@ pub struct ConnectionConfig {
     pub receive_queue_messages: usize,
     /// Target number of connections for gossip.
     ///
-    /// With more live peers than this, the node dials a slowly changing set of half as many, and
-    /// other nodes dial it. Default: 12. Limits: 8 to [`max_connections`](Self::max_connections).
+    /// With more live peers than this, the node dials a slowly changing set of about half as many,
+    /// and other nodes dial it. It also keeps about five more connections open for pushes.
+    ///
+    /// Default: 12. Limits: 8 to [`max_connections`](Self::max_connections).
     pub gossip_connections: usize,
     /// Number of open connections above which the least recently used are closed.
     ///
