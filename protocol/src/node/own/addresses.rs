@@ -63,7 +63,8 @@ impl Node {
         sent_to: Option<SocketAddr>,
         seen: SocketAddr,
     ) {
-        let has_temporary_port = self.may_see_temporary_port(peer);
+        self.record_seen_port(peer, sent_to, canonical(seen));
+        let has_temporary_port = self.may_see_temporary_port(peer, canonical(seen));
         let sees_foreign_seed =
             self.seeds.is_foreign(&canonical(seen), &self.config.node_id, &self.members);
         let reply = Reply { peer, from, sent_to, seen, has_temporary_port, sees_foreign_seed };
