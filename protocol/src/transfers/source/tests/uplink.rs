@@ -256,16 +256,18 @@ fn a_dead_leader_makes_room_immediately() {
 
 #[test]
 fn the_link_is_reserved_by_what_was_confirmed_rather_than_sent() {
-    let mut fixture = Fixture::new("owner", 5 * LEN);
-    for reader in ["slow", "fast", "c"] {
-        fixture.push(reader);
-    }
-    fixture.send("slow", credit(1));
-    fixture.send("fast", credit(1));
+    for owner in ["source", "another node"] {
+        let mut fixture = Fixture::new(owner, 5 * LEN);
+        for reader in ["slow", "fast", "c", "d"] {
+            fixture.push(reader);
+        }
+        fixture.send("slow", credit(1));
+        fixture.send("fast", credit(1));
 
-    fixture.wait(INTERVAL);
-    assert_eq!(fixture.send("fast", credit(4))[0], "fast part");
-    assert_eq!(fixture.send("slow", credit(2)), ["slow busy"]);
+        fixture.wait(3 * FAR);
+        assert_eq!(fixture.send("fast", credit(4))[0], "fast part", "{owner}");
+        assert_eq!(fixture.send("slow", credit(2)), ["slow busy"], "{owner}");
+    }
 }
 
 #[test]
