@@ -54,6 +54,11 @@ impl Connectivity {
         has_just_ended && self.answered_request < self.outage_ended_at - OUTAGE.of(self.interval)
     }
 
+    /// Returns whether a recent request has been answered, so that this node's link has no long queue.
+    pub(crate) fn is_link_clear(&self, round_trip: Duration, now: Timestamp) -> bool {
+        now.since(self.answered_request) <= OUTAGE.of(self.interval) + round_trip
+    }
+
     /// Records the reply to a request that was sent at `requested`.
     pub(crate) fn record_reply(&mut self, requested: Timestamp) {
         self.answered_request = self.answered_request.max(requested);

@@ -86,10 +86,13 @@ impl Liveness {
 
     /// Records the heartbeat that is due, if a live member's validated message has only an overdue
     /// one (rule D14).
+    ///
+    /// `may_be_only_contact` is whether this node may have no other peer that could reply to it.
     pub(crate) fn imply_heartbeat(
         &mut self,
         member: &mut Member,
         header: &Header<'_>,
+        may_be_only_contact: bool,
         now: Timestamp,
     ) {
         let sender = &header.sender;
@@ -100,6 +103,13 @@ impl Liveness {
         let is_overdue =
             sender.heartbeat <= known.heartbeat && known.shows_delay(header, arrived_at);
         if !is_overdue || !member.is_live() || is_refused(member) {
+            return;
+        }
+
+        // If the queue is on this node's link, the others get the real heartbeats. Implied ones
+        // would only keep them from detecting a crash.
+        let distance = member.contact.round_trip.distance().unwrap_or_default();
+        if !may_be_only_contact && !self.connectivity.is_link_clear(distance, now) {
             return;
         }
 

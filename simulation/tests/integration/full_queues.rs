@@ -60,6 +60,8 @@ fn expect_harmless_write(sim: &mut Sim, writer: HostId, len: usize, case: impl s
 fn a_writer_behind_a_traffic_shaper_stays_alive() {
     for_seeds(10, |seed| {
         for case @ (count, kbit, burst_kib, len) in [
+            (2, 400, 128, 500_000),
+            (3, 400, 128, 300_000),
             (8, 256, 16, 100_000),
             (8, 400, 64, 100_000),
             (24, 400, 128, 100_000),
@@ -107,7 +109,39 @@ fn a_hub_that_relays_a_write_through_a_full_queue_stays_alive() {
     });
 }
 
-/// A cluster of four, and a validated message that host 0 has just sent to host 1.
+#[test]
+fn a_reader_with_a_slow_downlink_does_not_hide_the_crash_of_a_writer() {
+    for_seeds(10, |seed| {
+        let mut sim = settled(Transport::Udp.network(seed), 5);
+        warm_up(&mut sim, 0, 60_000);
+        sim.links.downlinks.insert(4, deep_queue(64));
+        sim.set(0, "key", &text_of(60_000, 0));
+        sim.run_for(400 * MS);
+
+        sim.kill(0);
+        sim.run_rounds(9);
+        assert!((1..4).all(|host| !sim.host(host).lists_live("node-0")));
+    });
+}
+
+#[test]
+fn a_part_of_an_expired_pull_counts_only_on_the_validated_path() {
+    for (sender, status) in [(0, NodeStatus::Alive), (9, NodeStatus::Dead)] {
+        let mut sim = settled(Transport::Udp.network(1), 2);
+        sim.tap = Some(Vec::new());
+        sim.set(0, "key", &text_of(10_000, 0));
+        sim.run_rounds(15);
+
+        let part = sim.tap.take().unwrap().into_iter().rfind(|sent| sent.bytes.len() > 1_000);
+        let message = Captured { from: Sim::addr_of(sender), ..part.unwrap() };
+        let mut replay = Replay { sim, message };
+        replay.sim.kill(0);
+        replay.run_rounds(15);
+        replay.expect_final_status(Some(status));
+    }
+}
+
+/// A cluster, and a validated message that host 0 has just sent to host 1.
 struct Replay {
     sim: Sim,
     message: Captured,
@@ -201,6 +235,10 @@ fn old_messages_do_not_revive_a_node_that_has_left() {
         replay.sim.kill(0);
         replay.run_rounds(30);
         replay.expect_final_status(Some(NodeStatus::Left));
+
+        let sim = &replay.sim;
+        let heartbeat = sim.host(1).running().node_health("node-0", sim.now()).unwrap().heartbeat;
+        assert!(heartbeat <= replay.message.message().header.sender.heartbeat + 3);
     });
 }
 
