@@ -108,8 +108,10 @@ pub(crate) struct Reply<'a> {
     pub(crate) seen: SocketAddr,
     /// The request may have left from a port at which this node does not listen.
     pub(crate) has_temporary_port: bool,
-    /// `seen` is a seed address that seems to belong to a proxy or to another node.
+    /// `seen` is a seed address that leads to another node.
     pub(crate) sees_foreign_seed: bool,
+    /// `seen` is a seed address that has returned this node's request with its source unchanged.
+    pub(crate) sees_looping_seed: bool,
 }
 
 /// The evidence on which a vote is based.
@@ -226,7 +228,8 @@ impl Addresses {
             _ => seen.port(),
         };
 
-        let sees_balancer = reply.sees_foreign_seed && !self.is_one_to_one_nat(seen, from, route);
+        let sees_balancer = reply.sees_foreign_seed
+            || (reply.sees_looping_seed && !self.is_one_to_one_nat(seen, from, route));
         let sees_proxy =
             sees_balancer || is_proxy(SocketAddr::new(seen.ip(), seen_port), from, route);
         // Behind NAT64, a peer sees the translator's address, which belongs to the other family.

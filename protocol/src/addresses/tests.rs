@@ -96,6 +96,7 @@ impl Fixture {
             seen: addr(seen),
             has_temporary_port: false,
             sees_foreign_seed: false,
+            sees_looping_seed: false,
         };
         let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
         self.addresses.record_reply(reply, inputs);
@@ -327,6 +328,7 @@ fn a_source_that_is_rewritten_within_a_private_network_is_reported_with_its_reme
             seen: addr("10.9.9.9:7280"),
             has_temporary_port: false,
             sees_foreign_seed: false,
+            sees_looping_seed: false,
         };
 
         let inputs =

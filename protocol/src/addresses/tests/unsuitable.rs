@@ -18,6 +18,7 @@ fn behind_nat_the_temporary_port_of_a_connection_is_not_advertised() {
         seen: addr("203.0.113.5:40000"),
         has_temporary_port: true,
         sees_foreign_seed: false,
+        sees_looping_seed: false,
     };
 
     addresses.record_reply(reply, AddressInputs { seeds: &seeds, members: &members, now });

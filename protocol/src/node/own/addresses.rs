@@ -67,7 +67,16 @@ impl Node {
         let has_temporary_port = self.may_see_temporary_port(peer, canonical(seen));
         let sees_foreign_seed =
             self.seeds.is_foreign(&canonical(seen), &self.config.node_id, &self.members);
-        let reply = Reply { peer, from, sent_to, seen, has_temporary_port, sees_foreign_seed };
+        let sees_looping_seed = self.seeds.seems_proxy(&canonical(seen));
+        let reply = Reply {
+            peer,
+            from,
+            sent_to,
+            seen,
+            has_temporary_port,
+            sees_foreign_seed,
+            sees_looping_seed,
+        };
 
         let (addresses, inputs, _) = self.split_for_addresses();
         if let Some(reason) = addresses.record_reply(reply, inputs) {

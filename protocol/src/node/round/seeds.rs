@@ -62,7 +62,12 @@ impl Seeds {
         self.replied.contains_key(addr) || self.search.is_unanswered(addr)
     }
 
-    /// Returns whether a seed address seems to be that of a proxy or of another node.
+    /// Returns whether a seed address has returned this node's request with its source unchanged.
+    pub(in crate::node) fn seems_proxy(&self, addr: &SocketAddr) -> bool {
+        self.proxies.contains(addr)
+    }
+
+    /// Returns whether a seed address still leads to another node.
     pub(in crate::node) fn is_foreign(
         &self,
         addr: &SocketAddr,
@@ -71,7 +76,7 @@ impl Seeds {
     ) -> bool {
         // A node's address can pass to its replacement, whereas a balancer outlives its backends.
         let is_vacated = !self.search.is_alias(addr) && !self.is_live(addr, members);
-        self.proxies.contains(addr) || (self.leads_to_other(addr, own_id) && !is_vacated)
+        self.leads_to_other(addr, own_id) && !is_vacated
     }
 
     /// Returns whether a node with another id than `own_id` has replied at this address.

@@ -99,6 +99,7 @@ fn a_public_address_behind_one_to_one_nat_is_not_mistaken_for_a_balancer() {
             }
 
             node.record_own_address("web-1.prod", peer, None, seed);
+            let expected = if has_other_replied { addr(own) } else { expected };
             assert_eq!(node.own.addresses.advertised(), [expected], "{seed}, seen by {peer}");
         }
     }
