@@ -22,9 +22,9 @@ use crate::connections::dial::attempt_in_background;
 use crate::connections::fallback::is_fallback;
 use crate::connections::{Connections, Hub, Link, Peer, Protocol, Wire};
 
-/// A path is clearly slower if its round trip exceeds 1.5 times that of the other by this much. A
+/// A path is clearly slower if its round trip exceeds 1.25 times that of the other by this much. A
 /// handshake provides few samples, and they include the scheduling delays of both hosts.
-const MARGIN: Duration = Duration::from_millis(20);
+const MARGIN: Duration = Duration::from_millis(10);
 /// A younger connection may be the peer's own test, which closes after about 5 s.
 const SETTLED_AFTER: Duration = Duration::from_secs(7);
 /// The minimum time between two attempts to move a peer to the faster family. A path may pass
@@ -52,7 +52,7 @@ fn addr_in(family: AddressFamily, link: &Link<impl Wire>) -> Option<SocketAddr> 
 
 fn is_clearly_faster<W>(link: &Link<W>, other: &Link<W>) -> bool {
     let round_trips = link.first_round_trip.zip(other.first_round_trip);
-    round_trips.is_some_and(|(own, other)| own * 3 / 2 + MARGIN < other)
+    round_trips.is_some_and(|(own, other)| own * 5 / 4 + MARGIN < other)
 }
 
 /// Compares `new` with its peer's connection over the other family, and retires a test that loses.
