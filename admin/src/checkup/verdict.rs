@@ -233,10 +233,14 @@ impl Facts<'_> {
             ""
         };
         let general_advice = format!(
-            "{first_step}check that a seed is running, with the same transport and cluster id, and that {}",
+            "check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)
         );
-        let remedy = self.seed_failure.as_ref().unwrap_or(&general_advice);
+        let remedy = &match &self.seed_failure {
+            None => format!("{first_step}{general_advice}"),
+            Some(failure) if seeds.len() == 1 => format!("{first_step}{failure}"),
+            Some(failure) => format!("{first_step}{failure}; for the others, {general_advice}"),
+        };
 
         let finding = if self.time_awake < ALONE_AFTER {
             Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).transient()

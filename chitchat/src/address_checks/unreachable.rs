@@ -91,7 +91,11 @@ impl Unreachable {
             }
             Report::Unreachable { node_id: Some(node_id), addr, reason } => {
                 let has_answered = matches!(reason, Rejected | Other(_));
-                let severity = if has_answered { Severity::Warning } else { Severity::Info };
+                // A paused or congested member causes this, like a timeout.
+                let has_stalled =
+                    matches!(reason, Other(text) if text.contains("handshake stalled"));
+                let severity =
+                    if has_answered && !has_stalled { Severity::Warning } else { Severity::Info };
                 (node_id, addr, reason.to_string(), severity)
             }
             // These have warnings of their own.
