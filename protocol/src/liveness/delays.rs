@@ -84,39 +84,35 @@ impl Liveness {
         received_schedule(member).shows_delay(header, now - transit)
     }
 
-    /// Records the heartbeat that is due, if a live member's validated message has only an overdue
-    /// one (rule D14).
-    ///
-    /// `may_be_only_contact` is whether this node may have no other peer that could reply to it.
-    pub(crate) fn imply_heartbeat(
+    /// Returns whether a live member's message has no heartbeat but an overdue one (rule D14).
+    pub(crate) fn implies_heartbeat(
+        &self,
+        member: &Member,
+        header: &Header<'_>,
+        now: Timestamp,
+    ) -> bool {
+        let known = Schedule::of(member);
+        let is_new = header.sender.heartbeat > known.heartbeat;
+        let may_be_running = member.is_live() && !is_refused(member);
+
+        // The round-trip time is not subtracted, because it grows with the same queue.
+        may_be_running && !is_new && known.shows_delay(header, now - self.transit_time(None, now))
+    }
+
+    /// Records the heartbeat that is due, after a message that [implies it](Self::implies_heartbeat).
+    pub(crate) fn record_implied(
         &mut self,
         member: &mut Member,
         header: &Header<'_>,
-        may_be_only_contact: bool,
         now: Timestamp,
     ) {
         let sender = &header.sender;
         let known = Schedule::of(member);
 
-        // The round-trip time is not subtracted, because it grows with the same queue.
-        let arrived_at = now - self.lag.add_queue_time(Duration::ZERO, now);
-        let is_overdue =
-            sender.heartbeat <= known.heartbeat && known.shows_delay(header, arrived_at);
-        if !is_overdue || !member.is_live() || is_refused(member) {
-            return;
-        }
-
-        // If the queue is on this node's link, the others get the real heartbeats. Implied ones
-        // would only keep them from detecting a crash.
-        let distance = member.contact.round_trip.distance().unwrap_or_default();
-        if !may_be_only_contact && !self.connectivity.is_link_clear(distance, now) {
-            return;
-        }
-
         let mut received = received_schedule(member);
         if sender.heartbeat > received.heartbeat {
-            received =
-                Schedule { heartbeat: sender.heartbeat, emitted_at: arrived_at - sender.age };
+            let emitted_at = now - self.lag.add_queue_time(sender.age, now);
+            received = Schedule { heartbeat: sender.heartbeat, emitted_at };
         }
 
         // The silence excludes this node's pauses, in which the member may have stopped.
