@@ -121,23 +121,27 @@ fn nodes_that_start_together_open_few_connections_beyond_their_sets() {
         return;
     }
 
-    for seed in fixed_seeds(3) {
+    // Each node dials its six slots, and at first three peers. Without the wait there are over 900.
+    // With the shorter interval, it also keeps connections for the tree (rule N6). Both cases end
+    // before the sets rotate, after a minute.
+    let cases = |seed| [(seed, 2_001, 22, 820), (seed, 500, 30, 1_050)];
+    for (seed, interval_ms, rounds, max) in fixed_seeds(3).flat_map(cases) {
         let mut sim = Sim::new(seed);
         (sim.checker, sim.tap) = (None, Some(Vec::new()));
         // Within five rounds, in each of which many slots change hands.
         for index in 0..100 {
-            let host = sim.add_host_with(Sim::config(&format!("node-{index}")), link(12), &[0]);
+            let mut config = Sim::config(&format!("node-{index}"));
+            config.gossip_interval = Duration::from_millis(interval_ms);
+            let host = sim.add_host_with(config, link(12), &[0]);
             sim.start(host);
             sim.run_for(sim.host(host).interval() / 20);
         }
         sim.expect_within(8, "all see all", Sim::all_see_all);
-        sim.run_rounds(30);
+        sim.run_rounds(rounds);
         let pair =
             |message: &Captured| (message.from.min(message.to), message.from.max(message.to));
         let connections = sim.tap.iter().flatten().map(pair).collect::<BTreeSet<_>>().len();
-        // Each node dials its five slots, about three peers for the tree (rule N6), and at first
-        // three others.
-        assert!((500..=1_050).contains(&connections), "seed {seed}: {connections}");
+        assert!((500..=max).contains(&connections), "seed {seed}: {connections}");
     }
 }
 
