@@ -118,8 +118,9 @@ impl Forwarder {
     async fn next_signal(&mut self) -> Signal {
         poll_fn(|context| {
             let mut subscriptions = self.subscriptions.iter_mut();
-            let found = subscriptions
-                .find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
+            let found = subscriptions.find_map(|(signal, stream)| {
+                stream.poll_recv(context).is_ready().then_some(*signal)
+            });
             found.map_or(Poll::Pending, Poll::Ready)
         })
         .await
