@@ -58,6 +58,15 @@ pub(crate) fn notice(text: &impl Display) {
     let _ = writeln!(anstream::stderr(), "chitchat: {}", printable(&text.to_string()));
 }
 
+/// Like [`notice`], but never blocks. The message is lost if the process exits first.
+#[cfg(unix)]
+pub(crate) fn notice_in_background(text: &str) {
+    let line = format!("chitchat: {}\n", printable(text));
+    // Bypass the lock of standard error, so that other output does not wait for this thread.
+    let write = move || rustix::io::write(std::io::stderr(), line.as_bytes());
+    let _ = std::thread::Builder::new().spawn(write);
+}
+
 /// Prints a line of JSON, without colours.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(value)

@@ -1,6 +1,8 @@
 //! A key that ends with its service, and the environment of commands that are run for the user.
 
-use std::os::unix::net::UnixListener;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Stdio};
 
 use chitchat_test_support::process::output;
@@ -132,6 +134,26 @@ fn another_signal_during_a_drain_does_not_discard_the_delayed_one() {
 
     assert_eq!(hold.wait(), Some(7));
     hold.log_line("forwarding SIGTERM in 1s");
+}
+
+#[test]
+fn a_drain_does_not_wait_for_standard_error() {
+    let agent = Agent::start("a", &[]);
+    let (mut full, _unread) = UnixStream::pair().expect("sockets");
+    full.set_nonblocking(true).expect("a mode");
+    while full.write(b".").is_ok() {}
+    full.set_nonblocking(false).expect("a mode");
+
+    let script = r#"exec "$0" hold web up --drain=0s --socket "$1" -- \
+        sh -c 'echo started; exec sleep 600' 2>&0"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_chitchat")]).arg(agent.socket());
+    let mut hold = Running::start(shell.stdin(OwnedFd::from(full)));
+    hold.line();
+
+    hold.signal("TERM");
+
+    assert_eq!((hold.wait(), agent.keys_of("a")), (Some(143), json!({})));
 }
 
 /// Holds `key` for a server that prints a line for each TERM or QUIT, and never exits on them.

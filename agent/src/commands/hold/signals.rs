@@ -55,14 +55,17 @@ impl Forwarder {
             self.drain(signal, key, time).await;
 
             self.until_survived(was_listening).await;
-            output::notice(&format!("the command keeps running; setting {:?} again", key.name));
+            output::notice_in_background(&format!(
+                "the command keeps running; setting {:?} again",
+                key.name
+            ));
             key.restore();
         }
     }
 
     /// Deletes the key, and forwards `first` after `time`, or as soon as it is repeated.
     async fn drain(&mut self, first: Signal, key: &mut HeldKey<'_>, time: Duration) {
-        output::notice(&format!(
+        output::notice_in_background(&format!(
             "draining: deleting {:?}, and forwarding {} in {}",
             key.name,
             name(first),
