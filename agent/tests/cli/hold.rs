@@ -156,6 +156,30 @@ fn a_drain_does_not_wait_for_standard_error() {
     assert_eq!((hold.wait(), agent.keys_of("a")), (Some(143), json!({})));
 }
 
+#[test]
+fn term_or_int_replaces_the_delayed_signal() {
+    let agent = Agent::start("a", &[]);
+    // Exits with the number of signals that it has received, well after the drain.
+    let script = r#"$| = 1; $SIG{$_} = sub { $count++ } for qw(TERM INT QUIT);
+        print "started\n"; sleep 1 until $count; sleep 2; exit $count"#;
+    let count_signals = |first, second| {
+        let mut command = chitchat(["hold", "web", "up", "--drain=1s", "--socket"]);
+        let mut hold =
+            Running::start(command.arg(agent.socket()).args(["--", "perl", "-e", script]));
+        hold.line();
+
+        hold.signal(first);
+        hold.log_line("draining");
+        hold.signal(second);
+        hold.wait()
+    };
+
+    for (first, second) in [("TERM", "INT"), ("QUIT", "TERM")] {
+        // On a busy machine, the second signal can miss the drain.
+        block_until("only one signal arrives", || count_signals(first, second) == Some(1));
+    }
+}
+
 /// Holds `key` for a server that prints a line for each TERM or QUIT, and never exits on them.
 fn start_server(agent: &Agent, key: &str, on_signal: &str) -> Running {
     let script = format!(

@@ -63,7 +63,7 @@ impl Forwarder {
         }
     }
 
-    /// Deletes the key, and forwards `first` after `time`, or as soon as it is repeated.
+    /// Deletes the key, and forwards `first` after `time`, unless another signal replaces it.
     async fn drain(&mut self, first: Signal, key: &mut HeldKey<'_>, time: Duration) {
         output::notice_in_background(&format!(
             "draining: deleting {:?}, and forwarding {} in {}",
@@ -72,7 +72,7 @@ impl Forwarder {
             format_duration(time)
         ));
 
-        let mut is_forwarded = false;
+        let mut is_replaced = false;
         let mut drained = pin!(key.drain(time));
         loop {
             tokio::select! {
@@ -81,12 +81,12 @@ impl Forwarder {
                 () = &mut drained => break,
                 signal = self.next_stop_signal() => {
                     self.forward(signal);
-                    is_forwarded |= signal == first;
+                    is_replaced |= signal == first || terminates(signal);
                 }
             }
         }
 
-        if !is_forwarded {
+        if !is_replaced {
             self.forward(first);
         }
     }
@@ -110,7 +110,7 @@ impl Forwarder {
     async fn next_stop_signal(&mut self) -> Signal {
         loop {
             let signal = self.next_signal().await;
-            self.is_terminating |= [Signal::TERM, Signal::INT].contains(&signal);
+            self.is_terminating |= terminates(signal);
             if asks_to_stop(signal) {
                 return signal;
             }
@@ -139,6 +139,10 @@ impl Forwarder {
             let _ = kill_process(self.command, signal);
         }
     }
+}
+
+fn terminates(signal: Signal) -> bool {
+    [Signal::TERM, Signal::INT].contains(&signal)
 }
 
 /// Apache stops on SIGWINCH, but a terminal also sends that whenever it is resized.
