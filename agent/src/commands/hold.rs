@@ -3,6 +3,7 @@
 mod signals;
 
 use std::ffi::OsString;
+use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -91,6 +92,7 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
         delete_path: key_path(&args.key, None)?,
         value: args.value.clone(),
         interval: args.ttl / RENEWALS_PER_TTL,
+        is_sent: false,
         socket: None,
     };
 
@@ -165,6 +167,7 @@ struct Lease {
     delete_path: String,
     value: String,
     interval: Duration,
+    is_sent: bool,
     /// The agent's socket just before the last write.
     socket: Option<SocketId>,
 }
@@ -175,10 +178,11 @@ impl Lease {
     fn successor(&self) -> Lease {
         let holder = self.holder.wrapping_add(1);
         let client = self.client.clone().with_header(HOLDER, holder);
-        Lease { client, holder, socket: None, ..self.clone() }
+        Lease { client, holder, is_sent: false, ..self.clone() }
     }
 
     async fn set(&mut self) -> Result<WriteResult, Failure> {
+        self.is_sent = true;
         self.socket = self.client.socket_id();
         self.client.request(Method::PUT, &self.set_path, self.value.clone()).await
     }
@@ -200,6 +204,7 @@ impl Lease {
         loop {
             tokio::select! {
                 () = sleep(if is_failing { RETRY_INTERVAL } else { self.interval }) => {}
+                () = ready(()), if !self.is_sent => {}
                 () = self.agent_changed() => {}
                 _ = &mut stopped => break,
             }
