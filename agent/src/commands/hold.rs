@@ -63,7 +63,8 @@ pub(crate) struct HoldArgs {
     ///
     /// This lets clients move away before the command closes its port. It applies to TERM, INT and
     /// QUIT, and without a terminal to WINCH. A second such signal is forwarded immediately. If
-    /// the command still serves 10s after QUIT or WINCH, the key is set again.
+    /// the command still runs 10s after QUIT or WINCH, the key is set again, unless Linux shows
+    /// that it has closed a listening socket.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     drain: Option<Duration>,
     #[command(flatten)]

@@ -6,12 +6,14 @@
 
 #[cfg(unix)]
 mod listening;
+#[cfg(unix)]
+mod processes;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
 
 #[cfg(unix)]
-pub(crate) use listening::is_listening;
+pub(crate) use listening::descendant_listeners;
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,

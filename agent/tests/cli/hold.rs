@@ -180,10 +180,17 @@ fn term_or_int_replaces_the_delayed_signal() {
     }
 }
 
-/// Holds `key` for a server that prints a line for each TERM or QUIT, and never exits on them.
+/// Holds `key` for a wrapped server that prints a line for each TERM or QUIT, and keeps running.
 fn start_server(agent: &Agent, key: &str, on_signal: &str) -> Running {
     let script = format!(
         r#"use Socket; $| = 1;
+        if ($child = fork) {{
+            $SIG{{TERM}} = $SIG{{QUIT}} = sub {{ kill $_[0], $child }};
+            print "wrapper started\n";
+            wait; exit
+        }}
+        socket(LOCAL, AF_UNIX, SOCK_STREAM, 0);
+        bind(LOCAL, pack("S", AF_UNIX)) and listen(LOCAL, 1) or die;
         socket(PORT, AF_INET, SOCK_STREAM, 0);
         bind(PORT, sockaddr_in(0, INADDR_LOOPBACK)) and listen(PORT, 1) or die;
         $SIG{{TERM}} = $SIG{{QUIT}} = sub {{ {on_signal}; print "signal\n" }};
@@ -192,6 +199,7 @@ fn start_server(agent: &Agent, key: &str, on_signal: &str) -> Running {
     );
     let mut command = chitchat(["hold", key, "up", "--ttl=1h", "--drain=0s", "--socket"]);
     let mut hold = Running::start(command.arg(agent.socket()).args(["--", "perl", "-e", &script]));
+    hold.line();
     hold.line();
     hold
 }
@@ -204,6 +212,7 @@ fn after_a_drain_only_a_server_that_is_not_stopping_is_listed_again() {
         ("terminated", "", &["TERM", "QUIT"][..]),
         ("terminated-later", "", &["QUIT", "TERM"]),
         ("closed", "close PORT", &["QUIT"]),
+        ("closed-unix", "close LOCAL", &["QUIT"]),
         ("web", "", &["QUIT"]),
     ];
     let mut servers = cases.map(|(key, on_signal, signals)| {

@@ -1,5 +1,6 @@
 //! Forwards signals to the command, and drains it before those that may stop it.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::fs::File;
 use std::future::poll_fn;
@@ -51,10 +52,11 @@ impl Forwarder {
                 continue;
             };
 
-            let was_listening = platform::is_listening(self.command);
+            let listeners =
+                if self.is_terminating { HashSet::new() } else { platform::descendant_listeners() };
             self.drain(signal, key, time).await;
 
-            self.until_survived(was_listening).await;
+            self.until_survived(&listeners).await;
             output::notice_in_background(&format!(
                 "the command keeps running; setting {:?} again",
                 key.name
@@ -92,15 +94,16 @@ impl Forwarder {
     }
 
     /// Forwards all signals, and returns only if the command turns out not to be stopping.
-    async fn until_survived(&mut self, was_listening: bool) {
+    async fn until_survived(&mut self, listeners: &HashSet<String>) {
         loop {
             while let Ok(signal) = timeout(SURVIVAL_TIME, self.next_stop_signal()).await {
                 self.forward(signal);
             }
 
             // A graceful stop lasts as long as the slowest request, but closes the ports first.
-            let has_closed_ports = was_listening && !platform::is_listening(self.command);
-            if !self.is_terminating && !has_closed_ports {
+            let is_stopping =
+                self.is_terminating || !listeners.is_subset(&platform::descendant_listeners());
+            if !is_stopping {
                 return;
             }
         }
