@@ -1,4 +1,4 @@
-//! The last steps of an agent in a container, after a client has made it leave.
+//! The last steps of an agent in a container, after a client from outside has made it leave.
 //!
 //! The container may stop with the agent, which kills that client. So `chitchat leave` cannot wait
 //! for the exit there, and waits for the removal of the socket instead.

@@ -158,7 +158,7 @@ pub(super) async fn run(
 
     reporter.abort();
     service::stopping();
-    let may_kill_client = matches!(end, End::Left) && platform::is_in_container();
+    let may_kill_client = matches!(end, End::Left) && platform::has_visitor();
     let ended = match end {
         End::Closed(reason) => Err(Failure::failed(format!("the node has stopped: {reason}"))),
         End::Panicked(panic) => Err(Failure::failed(format!("{panic}; report this bug"))),

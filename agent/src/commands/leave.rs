@@ -44,7 +44,7 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
 
 /// Waits until the agent has released its ports and its state directory.
 async fn stopped(agent: Pid, client: &Client, socket: Option<SocketId>) {
-    if !platform::is_in_container() {
+    if !platform::is_visiting(agent) {
         return platform::process_exit(agent).await;
     }
 

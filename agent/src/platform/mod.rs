@@ -5,6 +5,8 @@
 //! `windows.rs` have the same items.
 
 #[cfg(unix)]
+mod container;
+#[cfg(unix)]
 mod listening;
 #[cfg(unix)]
 mod processes;
@@ -13,10 +15,12 @@ mod processes;
 mod system;
 
 #[cfg(unix)]
+pub(crate) use container::{has_visitor, is_visiting};
+#[cfg(unix)]
 pub(crate) use listening::descendant_listeners;
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,
 };
 #[cfg(unix)]
-pub(crate) use system::{is_in_container, process_exit, unix_address};
+pub(crate) use system::{process_exit, unix_address};

@@ -9,6 +9,8 @@ pub(super) struct Process {
     /// The id in `/proc`, which may belong to an outer PID namespace.
     id: i32,
     parent: i32,
+    /// The id in each PID namespace, from that of `/proc` inwards.
+    nested_ids: Vec<i32>,
 }
 
 impl Process {
@@ -20,11 +22,22 @@ impl Process {
         let status = fs::read(directory.join("status")).ok()?;
         let status = String::from_utf8_lossy(&status);
         let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
+        let nested_ids = field("NSpid:").or_else(|| field("Pid:"))?.split_whitespace();
 
         Some(Process {
             id: field("Pid:")?.trim().parse().ok()?,
             parent: field("PPid:")?.trim().parse().ok()?,
+            nested_ids: nested_ids.filter_map(|id| id.parse().ok()).collect(),
         })
+    }
+
+    /// The id in its own PID namespace.
+    pub(super) fn inner_id(&self) -> Option<i32> {
+        self.nested_ids.last().copied()
+    }
+
+    fn depth(&self) -> usize {
+        self.nested_ids.len()
     }
 
     pub(super) fn directory(&self) -> PathBuf {
@@ -45,6 +58,21 @@ impl Processes {
     pub(super) fn descendants(&self, of: &Process) -> impl Iterator<Item = &Process> {
         let id = of.id;
         self.0.values().filter(move |process| self.lineage(process).any(|link| link.parent == id))
+    }
+
+    /// The processes in the same PID namespace. An outer `/proc` adds those of its siblings.
+    pub(super) fn neighbours(&self, of: &Process) -> impl Iterator<Item = &Process> {
+        let depth = of.depth();
+        self.0.values().filter(move |process| process.depth() == depth)
+    }
+
+    /// The id of the ancestor, or the process itself, that entered its PID namespace from outside.
+    /// Returns `None` if it descends from the namespace's first process, or an ancestor is hidden.
+    pub(super) fn entered_through(&self, process: &Process) -> Option<i32> {
+        let top =
+            self.lineage(process).take_while(|link| link.depth() == process.depth()).last()?;
+        let is_parent_outside = top.parent == 0 || self.0.contains_key(&top.parent);
+        (is_parent_outside && top.inner_id() != Some(1)).then_some(top.id)
     }
 
     /// The process, followed by its ancestors.

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -78,16 +78,6 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
             _ = hang_up.recv() => {}
         }
     })
-}
-
-/// Whether this process may be in a PID namespace other than the host's. When the first process of
-/// such a namespace exits, the kernel kills all others.
-pub(crate) fn is_in_container() -> bool {
-    /// The kernel's `PROC_PID_INIT_INO`.
-    const HOST_NAMESPACE: u64 = 0xEFFF_FFFC;
-
-    cfg!(target_os = "linux")
-        && !fs::metadata("/proc/self/ns/pid").is_ok_and(|found| found.ino() == HOST_NAMESPACE)
 }
 
 /// Waits until a process that is no child of this one has exited.
