@@ -13,8 +13,6 @@
 //! recorded   41      (42)    (43)    (44)    45
 //! ```
 
-use std::time::Duration;
-
 use crate::digest::HEARTBEAT_WRAP;
 use crate::liveness::{Liveness, MAX_BEHIND, Reporter, is_refused};
 use crate::members::Member;
