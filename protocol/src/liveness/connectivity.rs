@@ -32,6 +32,8 @@ pub(crate) struct Connectivity {
     outage_ended_at: Timestamp,
     /// When the most recent of all answered requests was sent.
     answered_request: Timestamp,
+    /// How much longer its reply took than the distance explains.
+    queueing_delay: Duration,
 }
 
 impl Connectivity {
@@ -43,6 +45,7 @@ impl Connectivity {
             deaths: Vec::new(),
             outage_ended_at: Timestamp::MIN,
             answered_request: Timestamp::MIN,
+            queueing_delay: Duration::ZERO,
         }
     }
 
@@ -59,9 +62,20 @@ impl Connectivity {
         now.since(self.answered_request) <= OUTAGE.of(self.interval) + round_trip
     }
 
+    /// Returns the queueing delay of the most recent request that has been answered.
+    ///
+    /// This follows a queue on the node's own link. A slow peer hardly affects it, because its
+    /// replies are overtaken by those to later requests.
+    pub(super) fn queueing_delay(&self) -> Duration {
+        self.queueing_delay
+    }
+
     /// Records the reply to a request that was sent at `requested`.
-    pub(crate) fn record_reply(&mut self, requested: Timestamp) {
-        self.answered_request = self.answered_request.max(requested);
+    pub(crate) fn record_reply(&mut self, requested: Timestamp, queueing_delay: Duration) {
+        if requested > self.answered_request {
+            self.answered_request = requested;
+            self.queueing_delay = queueing_delay;
+        }
     }
 
     /// Records an incoming message. If this node was deaf, returns for how long.

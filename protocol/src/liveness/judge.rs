@@ -237,7 +237,9 @@ impl Liveness {
 
         let lead = self.lead(reachability);
         let needs_handshake = reachability.has_connections && !reach.is_connected(now);
-        let reply_time = if needs_handshake { probe_time(reachability.round_trip) } else { lead };
+        let usual_time = if needs_handshake { probe_time(reachability.round_trip) } else { lead };
+        // The probe has to pass any queue on this node's own link.
+        let reply_time = usual_time.max(self.connectivity.queueing_delay());
 
         Suspect {
             silence: vitals.silence(now, &self.lag),

@@ -39,7 +39,7 @@ pub(super) struct Suspect {
     pub(super) tolerated: Duration,
     /// The probe is due this long before the end of `tolerated`.
     pub(super) lead: Duration,
-    /// How long the reply may take. With a long handshake or overload, that is more than `lead`.
+    /// How long the reply may take. A handshake, a queue or overload can raise it above `lead`.
     pub(super) reply_time: Duration,
     /// A margin on top of `reply_time`, in case the suspect's host is busy.
     pub(super) grace: Duration,

@@ -355,7 +355,16 @@ const OPEN_NETWORK: Reachability<'static> = Reachability {
 
 /// Returns when a silent member that has never sent a direct message is marked dead.
 fn time_until_dead(network: &Reachability<'_>) -> Duration {
+    time_until_dead_after(&[], network)
+}
+
+/// The same after some exchanges, each with the time of its request and its queueing delay.
+fn time_until_dead_after(exchanges: &[(i64, u64)], network: &Reachability<'_>) -> Duration {
     let mut liveness = Liveness::new(&Config::lan("cluster", "node"), at(0));
+    for &(requested, queued) in exchanges {
+        liveness.connectivity.record_reply(at(requested), millis(queued));
+    }
+
     let mut members = Members::new(MemberHasher::new(1, u64::MAX));
     members.insert("peer".into(), liveness.new_member(Incarnation::default(), 1, millis(0), at(0)));
     let mut rng = StdRng::seed_from_u64(0);
@@ -374,6 +383,17 @@ fn time_until_dead(network: &Reachability<'_>) -> Duration {
 fn a_probe_that_needs_a_handshake_gets_more_time() {
     let connecting = Reachability { has_connections: true, ..OPEN_NETWORK };
     assert!(time_until_dead(&connecting) > time_until_dead(&OPEN_NETWORK));
+}
+
+#[test]
+fn a_probe_gets_the_time_to_pass_a_queue_on_the_own_link() {
+    let usual = time_until_dead(&OPEN_NETWORK);
+    let after = |exchanges| time_until_dead_after(exchanges, &OPEN_NETWORK);
+
+    assert_eq!(after(&[(-1_500, 1_500)]), usual + millis(1_000));
+    assert!(after(&[(-30_000, 30_000)]) < usual.mul_f32(1.6));
+    assert_eq!(after(&[(-3_000, 2_500), (-200, 0)]), usual, "the queue has drained");
+    assert_eq!(after(&[(-500, 0), (-3_000, 3_000)]), usual, "only one peer is slow");
 }
 
 #[test]
