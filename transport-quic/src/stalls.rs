@@ -92,8 +92,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_repeated_stalls_without_a_prompt_handshake_persist() {
-        let (prompt, slow) = ((0, Ok(())), (4, Ok(())));
-        let (rejected, abandoned, timed_out) = ((0, Err(())), (3, Err(())), (9, Ok(())));
+        let prompt = (0, Ok(()));
+        let slow = (4, Ok(()));
+        let rejected = (0, Err(()));
+        let abandoned = (3, Err(()));
+        let timed_out = (9, Ok(()));
         for (handshakes, persist) in [
             ([abandoned, timed_out, abandoned, slow], true),
             ([abandoned, timed_out, abandoned, prompt], false),

@@ -50,7 +50,8 @@ fn a_hook_that_runs_leave_finishes_before_its_container_stops() {
     if !has_namespaces() {
         return;
     }
-    let (entrypoint, hook) = (r#"start "$@"; echo; wait"#, r#""$0" leave; sleep 0.1; true"#);
+    let entrypoint = r#"start "$@"; echo; wait"#;
+    let hook = r#""$0" leave; sleep 0.1; true"#;
 
     // A busy machine can stall the hook for longer than the agent waits.
     block_until("a hook finishes", || run_container(entrypoint, hook).code == Some(0));
