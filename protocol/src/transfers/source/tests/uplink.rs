@@ -231,11 +231,22 @@ fn on_a_slow_uplink_only_the_leader_continues_unless_it_is_paused() {
 fn a_stalled_leader_keeps_its_slot_but_lets_a_waiting_reader_pass() {
     let mut fixture = Fixture::reserved();
     fixture.wait(2 * INTERVAL);
+    fixture.source.record_clear_link(fixture.now);
 
     assert_eq!(fixture.drain(), ["b ready"]);
     assert_eq!(fixture.send("c", credit(1)), ["c busy"]);
     assert_eq!(fixture.send("b", PULL)[0], "b part");
     assert_eq!(fixture.send("leader", credit(4))[0], "leader part");
+}
+
+#[test]
+fn no_reader_passes_a_leader_whose_data_may_still_be_queued() {
+    let mut fixture = Fixture::reserved();
+    fixture.source.record_clear_link(fixture.now);
+    fixture.wait(2 * INTERVAL);
+
+    assert!(fixture.drain().is_empty());
+    assert_eq!(fixture.send("b", PULL), ["b busy"]);
 }
 
 #[test]
