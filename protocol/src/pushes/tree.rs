@@ -93,25 +93,6 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
         fanout: usize,
         candidate: impl Fn(P) -> Candidate<R>,
     ) -> Recipients<P> {
-        self.choose(depth, fanout, false, candidate)
-    }
-
-    /// Chooses the recipients of a new tree as if some member were unreachable.
-    pub(super) fn redundant_recipients<R: Ord>(
-        &self,
-        fanout: usize,
-        candidate: impl Fn(P) -> Candidate<R>,
-    ) -> Recipients<P> {
-        self.choose(ROOT, fanout, true, candidate)
-    }
-
-    fn choose<R: Ord>(
-        &self,
-        depth: u32,
-        fanout: usize,
-        expects_gaps: bool,
-        candidate: impl Fn(P) -> Candidate<R>,
-    ) -> Recipients<P> {
         let group_depth = self.group_depth();
         if depth > group_depth {
             // The sender is in the group, and has served it.
@@ -140,7 +121,7 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
             best.truncate(fanout);
         }
 
-        let is_complete = !expects_gaps && subtrees.values().all(|best| !best.is_empty());
+        let is_complete = subtrees.values().all(|best| !best.is_empty());
         let count = if is_complete { 1 } else { fanout };
         let chosen = subtrees.into_values().flat_map(|best| best.into_iter().take(count));
         Recipients { peers: chosen.map(|(_, peer)| peer).collect(), is_complete }
