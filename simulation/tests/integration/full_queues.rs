@@ -110,6 +110,25 @@ fn a_hub_that_relays_a_write_through_a_full_queue_stays_alive() {
 }
 
 #[test]
+fn a_probe_gets_more_time_only_while_the_probers_uplink_has_a_queue() {
+    for_seeds(10, |seed| {
+        let mut sim = settled(Transport::Tcp.network(seed), 5);
+
+        for (victim, queue, rounds, expected_ms) in
+            [(4, 2_000 * MS, 10, 3_500..6_000), (3, MS, 100, 0..3_500)]
+        {
+            sim.links.distances.extend((1..5).map(|peer| ((0, peer), queue)));
+            sim.run_rounds(rounds);
+            sim.kill(victim);
+
+            let is_detected = |sim: &Sim| !sim.host(0).lists_live(sim.host(victim).node_id());
+            let taken = sim.run_until(20 * INTERVAL, is_detected).unwrap();
+            assert!(expected_ms.contains(&taken.as_millis()), "{taken:?} behind {queue:?}");
+        }
+    });
+}
+
+#[test]
 fn a_reader_with_a_slow_downlink_does_not_hide_the_crash_of_a_writer() {
     for_seeds(10, |seed| {
         let mut sim = settled(Transport::Udp.network(seed), 5);
