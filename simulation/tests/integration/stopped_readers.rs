@@ -142,3 +142,36 @@ fn the_readers_of_a_relay_that_has_stopped_find_another_source() {
 fn a_site_replaces_a_fetcher_that_has_stopped() {
     check(Role::Fetcher, 5_000 * MS);
 }
+
+/// Behind a queue, a reader that has stopped looks like one whose data has not left yet.
+///
+/// The writer has not measured every peer of the larger cluster, so it mistakes the queue for the
+/// distance to some of them.
+#[test]
+fn an_overdue_reader_is_passed_only_once_the_uplinks_queue_has_drained() {
+    for_seeds(20, |seed| {
+        for count in [5, 16] {
+            let mut sim = network(seed, true);
+            sim.links.is_multiplexed = true;
+            start(&mut sim, count, |_| vec![0]);
+            sim.run_rounds(4);
+            sim.links.uplinks.insert(0, slow_link());
+            sim.set(0, "key", &text_of(2 * LEN, seed));
+
+            // A reader only holds its slot while some of the value has yet to be sent.
+            let find_leader = |sim: &Sim| Role::Reader.find(sim, LEN as u64 / 2);
+            sim.expect_within(20, "the transfer", |sim| find_leader(sim).is_some());
+            let leader = find_leader(&sim).unwrap();
+            Fault::Pause.inject(&mut sim, leader);
+            sim.links.distances.extend((1..count).map(|peer| ((0, peer), 400 * MS)));
+            sim.run_for(500 * MS);
+
+            let sent_before = sim.links.uplinks[&0].carried;
+            let serves_another = |sim: &Sim| sim.links.uplinks[&0].carried > sent_before + 15_000;
+            assert_eq!(sim.run_until(1_200 * MS, serves_another), None, "{count} nodes");
+
+            sim.links.distances.clear();
+            sim.expect_within(3, "the next reader", serves_another);
+        }
+    });
+}
