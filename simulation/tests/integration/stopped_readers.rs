@@ -143,35 +143,54 @@ fn a_site_replaces_a_fetcher_that_has_stopped() {
     check(Role::Fetcher, 5_000 * MS);
 }
 
+/// Returns a young cluster in which host 0 is serving a single reader, and that reader.
+fn serving_one_reader(seed: u64, count: usize) -> (Sim, HostId) {
+    let mut sim = network(seed, true);
+    sim.links.is_multiplexed = true;
+    start(&mut sim, count, |_| vec![0]);
+    sim.run_rounds(4);
+    sim.links.uplinks.insert(0, slow_link());
+    sim.set(0, "key", &text_of(2 * LEN, seed));
+
+    // A reader only holds its slot while some of the value has yet to be sent.
+    let find_leader = |sim: &Sim| Role::Reader.find(sim, LEN as u64 / 2);
+    sim.expect_within(20, "the transfer", |sim| find_leader(sim).is_some());
+    let leader = find_leader(&sim).unwrap();
+    (sim, leader)
+}
+
+/// Returns whether host 0 sends more than gossip within the given time.
+fn sends_data_within(sim: &mut Sim, time: Duration) -> bool {
+    let before = sim.links.uplinks[&0].carried;
+    sim.run_until(time, |sim| sim.links.uplinks[&0].carried > before + 15_000).is_some()
+}
+
 /// Behind a queue, a reader that has stopped looks like one whose data has not left yet.
 ///
-/// The writer has not measured every peer of the larger cluster, so it mistakes the queue for the
-/// distance to some of them.
+/// The writer has not measured every peer yet, so it mistakes the queue for the distance to some.
 #[test]
-fn an_overdue_reader_is_passed_only_once_the_uplinks_queue_has_drained() {
+fn a_silent_reader_is_passed_only_once_the_uplinks_queue_has_drained() {
     for_seeds(20, |seed| {
         for count in [5, 16] {
-            let mut sim = network(seed, true);
-            sim.links.is_multiplexed = true;
-            start(&mut sim, count, |_| vec![0]);
-            sim.run_rounds(4);
-            sim.links.uplinks.insert(0, slow_link());
-            sim.set(0, "key", &text_of(2 * LEN, seed));
-
-            // A reader only holds its slot while some of the value has yet to be sent.
-            let find_leader = |sim: &Sim| Role::Reader.find(sim, LEN as u64 / 2);
-            sim.expect_within(20, "the transfer", |sim| find_leader(sim).is_some());
-            let leader = find_leader(&sim).unwrap();
+            let (mut sim, leader) = serving_one_reader(seed, count);
             Fault::Pause.inject(&mut sim, leader);
             sim.links.distances.extend((1..count).map(|peer| ((0, peer), 400 * MS)));
             sim.run_for(500 * MS);
-
-            let sent_before = sim.links.uplinks[&0].carried;
-            let serves_another = |sim: &Sim| sim.links.uplinks[&0].carried > sent_before + 15_000;
-            assert_eq!(sim.run_until(1_200 * MS, serves_another), None, "{count} nodes");
+            assert!(!sends_data_within(&mut sim, 1_200 * MS), "{count} nodes");
 
             sim.links.distances.clear();
-            sim.expect_within(3, "the next reader", serves_another);
+            assert!(sends_data_within(&mut sim, 1_500 * MS), "{count} nodes");
         }
+    });
+}
+
+/// The delay stands for retransmissions on an uplink that drops packets instead of queueing them.
+#[test]
+fn an_overdue_reader_is_not_passed_while_its_heartbeats_arrive() {
+    for_seeds(20, |seed| {
+        let (mut sim, leader) = serving_one_reader(seed, 3);
+        sim.links.distances.insert((0, leader), 2_000 * MS);
+        sim.run_for(500 * MS);
+        assert!(!sends_data_within(&mut sim, 1_200 * MS));
     });
 }

@@ -231,7 +231,7 @@ fn on_a_slow_uplink_only_the_leader_continues_unless_it_is_paused() {
 fn a_stalled_leader_keeps_its_slot_but_lets_a_waiting_reader_pass() {
     let mut fixture = Fixture::reserved();
     fixture.wait(2 * INTERVAL);
-    fixture.source.record_exchange(Duration::ZERO, fixture.now);
+    fixture.source.record_exchange(Duration::ZERO, |_| Duration::MAX, fixture.now);
 
     assert_eq!(fixture.drain(), ["b ready"]);
     assert_eq!(fixture.send("c", credit(1)), ["c busy"]);
@@ -242,9 +242,9 @@ fn a_stalled_leader_keeps_its_slot_but_lets_a_waiting_reader_pass() {
 #[test]
 fn no_reader_passes_a_leader_whose_data_may_still_be_queued() {
     let mut fixture = Fixture::reserved();
-    fixture.source.record_exchange(Duration::ZERO, fixture.now);
+    fixture.source.record_exchange(Duration::ZERO, |_| Duration::MAX, fixture.now);
     fixture.wait(2 * INTERVAL);
-    fixture.source.record_exchange(INTERVAL, fixture.now);
+    fixture.source.record_exchange(INTERVAL, |_| Duration::MAX, fixture.now);
 
     assert!(fixture.drain().is_empty());
     assert_eq!(fixture.send("b", PULL), ["b busy"]);
@@ -254,7 +254,7 @@ fn no_reader_passes_a_leader_whose_data_may_still_be_queued() {
 fn a_stalled_leader_that_resumes_has_the_link_to_itself_again() {
     let mut fixture = Fixture::reserved();
     fixture.wait(2 * INTERVAL);
-    fixture.source.record_exchange(Duration::ZERO, fixture.now);
+    fixture.source.record_exchange(Duration::ZERO, |_| Duration::MAX, fixture.now);
     fixture.send("leader", credit(4));
 
     assert_eq!(fixture.send("b", PULL), ["b busy"]);
