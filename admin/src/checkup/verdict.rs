@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chitchat::transport::AddressFamily;
 use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
 use super::facts::{ALONE_AFTER, Facts, LastReply};
@@ -212,6 +213,34 @@ impl Facts<'_> {
         format!("{}{hint}", advice.trim_end())
     }
 
+    /// What to check in this node's own settings, before its seeds and the network.
+    fn settings_advice(&self, seeds: &[String]) -> Option<String> {
+        if self.has_address_warning {
+            let advice = "see this node's warning about `listen` or `advertise`";
+            return Some(format!("{advice}; if those are right, "));
+        }
+
+        let family = self.skipped_family(seeds)?;
+        let any = if family == AddressFamily::V4 { "0.0.0.0" } else { "[::]" };
+        Some(format!(
+            "add {any} to `listen`, because the {family} seeds are skipped without an {family} \
+             socket; otherwise, "
+        ))
+    }
+
+    /// Returns the address family of seeds for which this node has no socket.
+    ///
+    /// The addresses of names are not available here, so only the node's log covers those.
+    fn skipped_family(&self, seeds: &[String]) -> Option<AddressFamily> {
+        let has_socket = |family| {
+            let sockets = self.local_addrs;
+            sockets.is_empty() || sockets.iter().any(|addr| AddressFamily::of(*addr) == family)
+        };
+
+        let addrs = seeds.iter().filter_map(|seed| seed.parse().ok());
+        addrs.map(AddressFamily::of).find(|family| !has_socket(*family))
+    }
+
     fn joining(&self, seeds: &[String]) -> Finding {
         if self.has_joined || !self.members.is_empty() {
             let reason = "the state of the cluster has not arrived yet";
@@ -227,11 +256,7 @@ impl Facts<'_> {
         }
 
         let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
-        let first_step = if self.has_address_warning {
-            "see this node's warning about `listen` or `advertise`; if those are right, "
-        } else {
-            ""
-        };
+        let first_step = self.settings_advice(seeds).unwrap_or_default();
         let general_advice = format!(
             "check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)

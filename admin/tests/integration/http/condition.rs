@@ -91,6 +91,27 @@ async fn a_node_without_a_seed_gets_work_and_says_that_it_is_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_is_alone_mentions_the_seeds_that_it_skips() {
+    let cases = [
+        ("10.0.0.2:7280", "[2001:db8::1]:7280", Some("add [::] to `listen`, because the IPv6")),
+        ("[2001:db8::2]:7280", "[2001:db8::1]:7280", Some("add 0.0.0.0 to `listen`, because")),
+        ("10.0.0.2:7280", "10.0.0.9:7280", None),
+    ];
+    for (listen, other_seed, advice) in cases {
+        let network = MemoryNetwork::new(1);
+        let seeds = ["10.0.0.1:7280", other_seed];
+        let config = ChitchatConfig::builder("test", "b").listen([listen]).seeds(seeds);
+        let config = config.tokio_clock().build().expect("a configuration");
+        let app = app(&chitchat::spawn(config, network.transport()).await.expect("it starts"));
+        sleep(Duration::from_secs(11)).await;
+
+        let remedy = expect(&app, true, Some(ProblemKind::Alone)).await.problems.remove(0).remedy;
+        assert!(remedy.starts_with(advice.unwrap_or("check that a seed is running")), "{remedy}");
+        assert!(remedy.contains("no firewall blocks"), "{remedy}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_state_beyond_a_limit_is_named_and_keeps_no_node_out_of_service() {
     type Lower = fn(&mut Limits);
     let limits: [(&str, Lower); 3] = [
