@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.12 .
-          image: chitchat:0.1.12
+          # docker build -f deploy/container/Containerfile -t chitchat:0.1.13 .
+          image: chitchat:0.1.13
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
