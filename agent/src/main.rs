@@ -25,6 +25,8 @@ mod doctor;
 #[cfg(unix)]
 mod families;
 #[cfg(unix)]
+mod ownership;
+#[cfg(unix)]
 mod state;
 
 use std::process::ExitCode;

@@ -57,16 +57,7 @@ impl Drop for SocketFile {
 impl Listeners {
     pub(super) async fn open(config: &AdminConfig) -> Result<Listeners, Failure> {
         let path = &config.socket;
-        let socket = open_socket(path).map_err(|error| match error.kind() {
-            ErrorKind::AddrInUse => Failure::failed(format!(
-                "another agent uses {}; stop it, or set another `socket` in [admin]",
-                path.display()
-            )),
-            _ => Failure::failed(format!(
-                "cannot create the socket {}: {error}; set another `socket` in [admin]",
-                path.display()
-            )),
-        })?;
+        let socket = open_socket(path).map_err(|error| no_socket(path, &error))?;
         let listener = socket.as_fd().try_clone_to_owned().map_err(Failure::failed)?;
         let file = SocketFile { path: path.clone(), _listener: listener };
 
@@ -195,6 +186,27 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
+}
+
+fn no_socket(path: &Path, error: &io::Error) -> Failure {
+    let name = path.display();
+    let remedy = match error.kind() {
+        ErrorKind::AddrInUse => {
+            return Failure::failed(format!(
+                "another agent uses {name}; stop it, or set another `socket` in [admin]"
+            ));
+        }
+        // Every user of a container can write to /dev/shm, even if its root is read-only.
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+            "set another `socket` in [admin], or in a container \
+             CHITCHAT_ADMIN_SOCKET=/dev/shm/chitchat.sock"
+        }
+        _ => "set another `socket` in [admin]",
+    };
+
+    let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+    let error = crate::ownership::explain(error, folder, rustix::fs::Access::WRITE_OK);
+    Failure::failed(format!("cannot create the socket {name}: {error}; {remedy}"))
 }
 
 fn open_socket(path: &Path) -> io::Result<UnixListener> {

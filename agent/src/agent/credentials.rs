@@ -19,7 +19,7 @@ impl Credentials {
 
     pub(super) fn reload(&self, files: Option<&TlsFiles>) -> Result<(), TlsError> {
         match (&self.0, files) {
-            (Some(tls), Some(files)) => tls.reconfigure(files.builder()),
+            (Some(tls), Some(files)) => files.reload(tls),
             _ => Ok(()),
         }
     }

@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 
 use chitchat::tls::{IdentityError, TlsError};
-use rustix::fs::{Access, access};
-use rustix::io::Errno;
 
 use super::paths::DEFAULT_FILE;
 use super::settings::Origin;
@@ -98,7 +96,7 @@ impl From<ConfigError> for Failure {
 fn may_pass(error: &TlsError) -> bool {
     match error {
         // Only an operator changes permissions.
-        TlsError::Read { path, .. } => access(path, Access::READ_OK) != Err(Errno::ACCESS),
+        TlsError::Read { path, .. } => !crate::ownership::is_unreadable(path),
         TlsError::Missing { .. } | TlsError::Pem { .. } | TlsError::KeyMismatch => true,
         // A shell creates the file before its command writes to it.
         TlsError::EmptyFile { .. } => true,

@@ -59,6 +59,7 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)
         .and_then(|file| file.take((LIMIT_MIB << 20) + 1).read_to_end(&mut bytes))
+        .map_err(|error| crate::ownership::explain(&error, path, rustix::fs::Access::READ_OK))
         .map_err(|reason| ConfigError::Unreadable { path: path.to_owned(), reason })?;
     if bytes.len() as u64 > LIMIT_MIB << 20 {
         return Err(ConfigError::TooLong { path: path.to_owned(), limit_mib: LIMIT_MIB });

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use chitchat::tls::{TlsConfig, TlsConfigBuilder, TlsError};
+use rustix::fs::Access;
 
 use super::{ConfigError, Origin, Values, boolean, text};
+use crate::ownership;
 
 /// Has the secrets themselves. It is not in the table of settings, whose values are printed and
 /// have flags, which every user of the host can read.
@@ -73,18 +75,33 @@ impl TlsFiles {
     }
 
     pub(crate) fn load(&self) -> Result<TlsConfig, TlsError> {
-        self.builder().build().map_err(|mut error| {
-            if let TlsError::BadSecret { origin, .. } | TlsError::TooManySecrets { origin, .. } =
-                &mut error
-                && self.uses_secret_variable
+        self.builder().build().map_err(|error| self.explain(error))
+    }
+
+    /// Replaces the credentials of a running node with these.
+    pub(crate) fn reload(&self, tls: &TlsConfig) -> Result<(), TlsError> {
+        tls.reconfigure(self.builder()).map_err(|error| self.explain(error))
+    }
+
+    /// Adds the details that the library does not have.
+    fn explain(&self, mut error: TlsError) -> TlsError {
+        match &mut error {
+            TlsError::BadSecret { origin, .. } | TlsError::TooManySecrets { origin, .. }
+                if self.uses_secret_variable =>
             {
                 *origin = SECRET_VARIABLE.into();
             }
-            error
-        })
+            TlsError::Read { path, reason } if ownership::is_unreadable(path) => {
+                if let Some(obstacle) = ownership::obstacle(path, Access::READ_OK) {
+                    *reason = format!("{reason}: {obstacle}").into();
+                }
+            }
+            _ => {}
+        }
+        error
     }
 
-    pub(crate) fn builder(&self) -> TlsConfigBuilder {
+    fn builder(&self) -> TlsConfigBuilder {
         (*self.builder).clone().crl_required(self.crl_required).san_template(&self.san_template)
     }
 }

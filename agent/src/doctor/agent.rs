@@ -11,6 +11,7 @@ use chitchat::ChitchatHandle;
 use chitchat::tls::TlsConfig;
 use tokio::sync::watch;
 
+use super::files::Examiner;
 use super::network::Troubles;
 use super::{Findings, Level, examine_seeds, examine_validity, fallback, files};
 use crate::config::{Config, Flags};
@@ -44,7 +45,7 @@ pub(crate) fn router(
         }
 
         let troubles = lookup_troubles(&node);
-        files::examine(&running, &mut findings).await;
+        files::examine(&running, Examiner::Agent, &mut findings).await;
         examine_credentials(tls.as_ref(), &mut findings);
         examine_seeds(&running, &troubles, &mut findings).await;
 
@@ -89,7 +90,7 @@ async fn examine_changes(
     }
 
     let mut future = Findings::default();
-    files::examine(new, &mut future).await;
+    files::examine(new, Examiner::Agent, &mut future).await;
     // Lookups can be slow, so repeat them only if the verdict can differ.
     if changed.contains(&"seeds") || changed.contains(&"listen") {
         examine_seeds(new, troubles, &mut future).await;

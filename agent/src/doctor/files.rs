@@ -1,22 +1,35 @@
 //! Checks the certificate and key files, and the state folder.
 
+use std::fs::Metadata;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::{Findings, Level, blocking};
 use crate::config::{Config, TlsFiles};
 use crate::output::brief;
+use crate::ownership;
 
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
-pub(super) async fn examine(config: &Config, findings: &mut Findings) {
-    type Check = fn(&Config, &mut Findings);
-    let checks: [(_, Check); 2] = [("certificate", examine_credentials), ("state", examine_state)];
+/// The process that runs the checks. The command may run as another user than the agent.
+#[derive(Clone, Copy)]
+pub(super) enum Examiner {
+    Agent,
+    Command,
+}
+
+pub(super) async fn examine(config: &Config, examiner: Examiner, findings: &mut Findings) {
+    type Check = fn(&Config, Examiner, &mut Findings);
+    let checks: [(_, Check); 2] = [
+        ("certificate", examine_credentials),
+        ("state", |config, _, findings| examine_state(config, findings)),
+    ];
     for (subject, check) in checks {
         let config = config.clone();
         let check = move || {
             let mut found = Findings::default();
-            check(&config, &mut found);
+            check(&config, examiner, &mut found);
             found
         };
         let found = read(subject, check, findings).await.unwrap_or_default();
@@ -39,7 +52,7 @@ pub(super) async fn read<T: Send + 'static>(
     None
 }
 
-fn examine_credentials(config: &Config, findings: &mut Findings) {
+fn examine_credentials(config: &Config, examiner: Examiner, findings: &mut Findings) {
     let Some(files) = config.transport.tls() else {
         let text = format!(
             "{:?} has no authentication; use quic, auto or tcp-tls unless you trust the whole \
@@ -49,13 +62,28 @@ fn examine_credentials(config: &Config, findings: &mut Findings) {
         return findings.add(Level::Warning, "transport", text);
     };
     examine_certificate(config, files, findings);
-    for file in &files.private {
+    for path in &files.private {
         // Unreadable files have already been reported.
-        if std::fs::metadata(file).is_ok_and(|file| file.permissions().mode() & 0o007 != 0) {
-            let path = file.display();
-            let text = format!("every user of this host can read {path}; run `chmod o-rwx {path}`");
+        let Ok(file) = path.metadata() else { continue };
+        if file.permissions().mode() & 0o007 != 0 {
+            let remedy = how_to_protect(path, &file, examiner);
+            let text = format!("every user of this host can read {}; {remedy}", path.display());
             findings.add(Level::Fault, "key", text);
         }
+    }
+}
+
+/// How to take a file away from other users, without locking out the agent.
+fn how_to_protect(path: &Path, file: &Metadata, examiner: Examiner) -> String {
+    let path = path.display();
+    let chmod = format!("chmod o-rwx {path}");
+    match examiner {
+        Examiner::Agent if ownership::is_foreign(file) => {
+            let user = rustix::process::geteuid().as_raw();
+            format!("the agent runs as user {user}, so run `chown {user} {path} && {chmod}`")
+        }
+        Examiner::Agent => format!("run `{chmod}`"),
+        Examiner::Command => format!("make sure that the agent's user owns it, and run `{chmod}`"),
     }
 }
 

@@ -171,7 +171,7 @@ async fn examine_file(
 ) {
     examine_validity(loaded, running, findings);
     if let Ok(config) = loaded {
-        files::examine(config, findings).await;
+        files::examine(config, files::Examiner::Command, findings).await;
         examine_seeds(config, &network::Troubles::new(), findings).await;
     }
 }

@@ -19,6 +19,7 @@ use directory::{Content, Directory};
 pub(crate) use keys::{Change, StoredKeys};
 use owner::Owner;
 pub(crate) use peers::StoredPeers;
+use rustix::fs::Access;
 
 use crate::config::Config;
 use crate::exit::Failure;
@@ -63,6 +64,7 @@ fn check_format(path: &Path) -> io::Result<()> {
 }
 
 fn unusable(path: &Path, error: &io::Error) -> Failure {
+    let error = crate::ownership::explain(error, path, Access::READ_OK | Access::WRITE_OK);
     Failure::failed(format!(
         "cannot use the state directory {}: {error}; set `state_dir` to a writable directory that \
          only this agent uses",

@@ -30,6 +30,7 @@ mod join;
 mod keys;
 mod log;
 mod node;
+mod permissions;
 mod process;
 mod readiness_peers;
 mod reload;
