@@ -8,6 +8,7 @@ mod join;
 mod keys;
 mod leave;
 mod members;
+mod ready;
 mod watch;
 
 use crate::client::encoded;
@@ -30,4 +31,5 @@ pub(crate) use join::{JoinArgs, join};
 pub(crate) use keys::{DeleteArgs, GetArgs, SetArgs, delete, get, set};
 pub(crate) use leave::{LeaveArgs, leave};
 pub(crate) use members::{MembersArgs, members};
+pub(crate) use ready::{ReadyArgs, ready};
 pub(crate) use watch::{WatchArgs, watch};

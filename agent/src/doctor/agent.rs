@@ -12,7 +12,7 @@ use chitchat::tls::TlsConfig;
 use tokio::sync::watch;
 
 use super::files::Examiner;
-use super::network::Troubles;
+use super::network::NodeFacts;
 use super::{Findings, Level, examine_seeds, examine_validity, fallback, files};
 use crate::config::{Config, Flags};
 
@@ -44,13 +44,15 @@ pub(crate) fn router(
             examine_validity(loaded, Some(ids), &mut findings);
         }
 
-        let troubles = lookup_troubles(&node);
+        // `live_nodes` includes this node.
+        let has_live_peer = node.snapshot().live_nodes().nth(1).is_some();
+        let facts = NodeFacts { troubles: lookup_troubles(&node), has_live_peer };
         files::examine(&running, Examiner::Agent, &mut findings).await;
         examine_credentials(tls.as_ref(), &mut findings);
-        examine_seeds(&running, &troubles, &mut findings).await;
+        examine_seeds(&running, &facts, &mut findings).await;
 
         if let Some(Ok(new)) = &loaded {
-            examine_changes(&running, new, &troubles, &mut findings).await;
+            examine_changes(&running, new, &facts, &mut findings).await;
         }
         Json(findings.0)
     };
@@ -71,7 +73,7 @@ fn examine_credentials(tls: Option<&TlsConfig>, findings: &mut Findings) {
 async fn examine_changes(
     running: &Config,
     new: &Config,
-    troubles: &Troubles,
+    facts: &NodeFacts,
     findings: &mut Findings,
 ) {
     let mut changed = Vec::new();
@@ -93,7 +95,7 @@ async fn examine_changes(
     files::examine(new, Examiner::Agent, &mut future).await;
     // Lookups can be slow, so repeat them only if the verdict can differ.
     if changed.contains(&"seeds") || changed.contains(&"listen") {
-        examine_seeds(new, troubles, &mut future).await;
+        examine_seeds(new, facts, &mut future).await;
     }
 
     for mut finding in future.0 {

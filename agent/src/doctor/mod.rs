@@ -15,13 +15,14 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use chitchat_admin::api::Nodes;
+use chitchat_admin::api::{Nodes, Status};
 use clap::Args;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 pub(crate) use agent::router;
+use network::NodeFacts;
 
 use crate::client::{Client, Target};
 use crate::config::paths::{DEFAULT_FILE, default_file};
@@ -133,7 +134,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         findings.0.extend(of_agent);
         config = None;
     } else if let Some(loaded) = &loaded {
-        let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
+        let running = nodes.as_ref().ok();
         let (of_agent, ()) = tokio::join!(ask_agent(), examine_file(loaded, running, findings));
 
         // A good file must not hide that the agent runs with other settings, or without security.
@@ -166,14 +167,22 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
 
 async fn examine_file(
     loaded: &Result<Config, ConfigError>,
-    running: Option<(&str, &str)>,
+    running: Option<&Nodes>,
     findings: &mut Findings,
 ) {
-    examine_validity(loaded, running, findings);
+    let ids = running.map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
+    examine_validity(loaded, ids, findings);
+
     if let Ok(config) = loaded {
         files::examine(config, files::Examiner::Command, findings).await;
-        examine_seeds(config, &network::Troubles::new(), findings).await;
+        let has_live_peer = running.is_some_and(has_live_peer);
+        examine_seeds(config, &NodeFacts { has_live_peer, ..NodeFacts::default() }, findings).await;
     }
+}
+
+fn has_live_peer(nodes: &Nodes) -> bool {
+    let mut peers = nodes.nodes.iter().filter(|node| node.node_id != nodes.self_node_id);
+    peers.any(|peer| peer.status == Status::Alive)
 }
 
 /// `running` has the cluster id and the node id of the agent, if one runs.
@@ -208,8 +217,8 @@ fn examine_validity(
     }
 }
 
-async fn examine_seeds(config: &Config, troubles: &network::Troubles, findings: &mut Findings) {
-    if let Some(seeds) = network::examine_seeds(config, troubles, findings).await {
+async fn examine_seeds(config: &Config, node: &NodeFacts, findings: &mut Findings) {
+    if let Some(seeds) = network::examine_seeds(config, node, findings).await {
         families::examine_seeds(config, &seeds, findings);
     }
 }

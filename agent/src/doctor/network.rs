@@ -16,13 +16,18 @@ use crate::output::brief;
 /// A lookup that takes longer gets a warning, as in the node's log.
 const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 
-/// What the running node says about its own lookups. Empty outside an agent.
-pub(super) type Troubles = BTreeMap<Arc<str>, LookupTrouble>;
+/// What the running node, if any, adds to the check of its seeds.
+#[derive(Default)]
+pub(super) struct NodeFacts {
+    /// The problems of its own lookups. Empty outside an agent.
+    pub(super) troubles: BTreeMap<Arc<str>, LookupTrouble>,
+    pub(super) has_live_peer: bool,
+}
 
 /// Returns the addresses of the seeds, if there are any and all names resolve.
 pub(super) async fn examine_seeds(
     config: &Config,
-    troubles: &Troubles,
+    node: &NodeFacts,
     findings: &mut Findings,
 ) -> Option<Vec<SocketAddr>> {
     let seeds = &config.seeds;
@@ -39,11 +44,14 @@ pub(super) async fn examine_seeds(
     let lookups: Vec<_> =
         seeds.iter().map(|seed| tokio::spawn(timed_lookup(seed.clone()))).collect();
 
+    // A node with peers needs no seed, and the name of a stopped container does not resolve.
+    let unresolved = if node.has_live_peer { Level::Warning } else { Level::Fault };
+
     let mut all_addrs = Vec::new();
     let mut are_resolved = true;
     for (seed, lookup) in seeds.iter().zip(lookups) {
         let (answer, took) = lookup.await.ok()?;
-        let trouble = troubles.get(&**seed);
+        let trouble = node.troubles.get(&**seed);
         match answer {
             None => {
                 are_resolved = false;
@@ -54,7 +62,7 @@ pub(super) async fn examine_seeds(
                     "resolving {seed:?} timed out after {}; check the name servers",
                     brief(took)
                 );
-                findings.add(if is_failing { Level::Fault } else { Level::Warning }, "seeds", text);
+                findings.add(if is_failing { unresolved } else { Level::Warning }, "seeds", text);
             }
             Some(Ok(_)) if took < SLOW_LOOKUP && trouble == Some(&LookupTrouble::Slow) => {
                 are_resolved = false;
@@ -75,7 +83,7 @@ pub(super) async fn examine_seeds(
             Some(Err(reason)) => {
                 are_resolved = false;
                 let text = format!("cannot resolve {seed:?}: {reason}; check the name in `seeds`");
-                findings.add(Level::Fault, "seeds", text);
+                findings.add(unresolved, "seeds", text);
             }
         }
     }

@@ -42,6 +42,7 @@ pub(crate) enum Command {
     Join(commands::JoinArgs),
     Leave(commands::LeaveArgs),
     Watch(commands::WatchArgs),
+    Ready(commands::ReadyArgs),
     Doctor(doctor::DoctorArgs),
     Cert(cert::CertArgs),
 }
@@ -60,6 +61,7 @@ impl Command {
             Self::Join(args) => block_on(commands::join(args)),
             Self::Leave(args) => block_on(commands::leave(args)),
             Self::Watch(args) => block_on(commands::watch(args)),
+            Self::Ready(args) => block_on(commands::ready(args)),
             Self::Doctor(args) => block_on(doctor::doctor(args)),
             Self::Cert(args) => cert::run(args),
         }

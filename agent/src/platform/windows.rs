@@ -30,6 +30,7 @@ pub(crate) enum Command {
     Join(NeedsUnix),
     Leave(NeedsUnix),
     Watch(NeedsUnix),
+    Ready(NeedsUnix),
     Doctor(NeedsUnix),
     Cert(NeedsUnix),
     /// Run a node of the demo, with settings in JSON.

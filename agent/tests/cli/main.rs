@@ -33,6 +33,7 @@ mod node;
 mod permissions;
 mod process;
 mod readiness_peers;
+mod ready;
 mod reload;
 mod remember;
 mod retry;

@@ -3,7 +3,7 @@
 use crate::process::{chitchat, run};
 
 const PORTABLE: [&str; 4] = ["demo", "secret", "completions", "help"];
-const FOR_UNIX: [&str; 13] = [
+const FOR_UNIX: [&str; 14] = [
     "agent",
     "members",
     "get",
@@ -15,6 +15,7 @@ const FOR_UNIX: [&str; 13] = [
     "join",
     "leave",
     "watch",
+    "ready",
     "doctor",
     "cert",
 ];
