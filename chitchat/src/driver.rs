@@ -269,6 +269,7 @@ impl Driver {
 
         let joined = self.shared.progress.borrow().joined;
         if let Some(line) = logging::report_line(&report, joined)
+            && !crate::seeds::is_about_former_address(&*self.shared.core()?, &report)
             && let Some(suppressed) = self.limiter.allow(line, now)
         {
             let skipped = self.shared.core()?.seeds.skipped_family(&self.shared.local_addrs);
@@ -362,7 +363,8 @@ impl Driver {
     fn log_notices(&mut self, notices: &[Notice], now: Timestamp) {
         for notice in notices {
             if let Some(suppressed) = self.limiter.allow(logging::notice_line(notice), now) {
-                logging::write_notice(notice, suppressed);
+                let is_listed = |addr: &_| self.shared.core_even_if_closed().seeds.lists(addr);
+                logging::write_notice(notice, is_listed, suppressed);
             }
         }
     }

@@ -8,6 +8,7 @@
 //! wording. The error texts and advice that they quote may change.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use chitchat_protocol::message::Rejection;
@@ -262,7 +263,13 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
 }
 
 /// Writes a notice. `suppressed` is the number of lines of this kind that were omitted before.
-pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
+///
+/// `is_listed` says whether the configured seeds have an address itself, rather than a name for it.
+pub(crate) fn write_notice(
+    notice: &Notice,
+    is_listed: impl Fn(&SocketAddr) -> bool,
+    suppressed: u64,
+) {
     match notice {
         Notice::GenerationBumped { from, to } if to < from => tracing::info!(
             %from, %to, suppressed,
@@ -374,10 +381,17 @@ pub(crate) fn write_notice(notice: &Notice, suppressed: u64) {
         Notice::AdvertisedAddrsChanged { from, to, reason } => tracing::info!(
             ?from, ?to, %reason, suppressed, "this node advertises new addresses"
         ),
-        Notice::SeedsSilent { addrs, .. } => tracing::warn!(
-            addrs = ?&addrs[..addrs.len().min(MAX_LINES)], count = addrs.len(),
-            "the start has waited for seeds that did not reply; remove stale ones from `seeds`"
-        ),
+        Notice::SeedsSilent { addrs, .. } => {
+            let advice = if addrs.iter().any(is_listed) {
+                "remove stale ones from `seeds`"
+            } else {
+                "DNS may still list nodes that have stopped"
+            };
+            tracing::warn!(
+                addrs = ?&addrs[..addrs.len().min(MAX_LINES)], count = addrs.len(),
+                "the start has waited for seeds that did not reply; {advice}"
+            );
+        }
         Notice::DiedWhileRestarting { node_id, .. } => tracing::warn!(
             node = %node_id, suppressed,
             "node restarted, and died before its state had arrived: no longer listed; see its log"

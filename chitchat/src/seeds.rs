@@ -104,11 +104,27 @@ impl Seeds {
         addrs.into_iter().copied().collect()
     }
 
+    /// Returns the seeds that were not merely remembered.
+    fn configured(&self) -> impl Iterator<Item = (&Arc<str>, &Seed)> {
+        self.by_name.iter().filter(|(name, _)| !self.remembered.contains(&***name))
+    }
+
+    /// Returns whether the configuration lists this address itself, rather than a name that has it.
+    pub(crate) fn lists(&self, addr: &SocketAddr) -> bool {
+        let is_address =
+            |name: &str| name.parse::<SocketAddr>().is_ok() || NamedZone::parse(name).is_some();
+        self.configured().any(|(name, seed)| seed.addrs.contains(addr) && is_address(name))
+    }
+
+    /// Returns whether this address is a seed only because a peer had it before a restart.
+    fn only_remembers(&self, addr: &SocketAddr) -> bool {
+        self.by_name.values().any(|seed| seed.addrs.contains(addr))
+            && !self.configured().any(|(_, seed)| seed.addrs.contains(addr))
+    }
+
     /// Returns the addresses that a starting node does not wait for.
     fn optional_addrs(&self) -> Vec<SocketAddr> {
-        let configured =
-            self.by_name.iter().filter(|(name, _)| !self.remembered.contains(&***name));
-        let configured: BTreeSet<_> = configured.flat_map(|(_, seed)| &seed.addrs).collect();
+        let configured: BTreeSet<_> = self.configured().flat_map(|(_, seed)| &seed.addrs).collect();
 
         let mut addrs = self.addrs();
         addrs.retain(|addr| self.unreachable.contains(addr) || !configured.contains(addr));
@@ -182,6 +198,14 @@ pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
     core.seeds.remembered = seeds.iter().cloned().collect();
     pass_optional_addrs(&mut core);
     shared.wake.notify_one();
+}
+
+/// Returns whether a report only says that a remembered address is unreachable, although the node has
+/// found a peer. That is normal after a restart with new addresses, and needs no warning.
+pub(crate) fn is_about_former_address(core: &Core, report: &Report) -> bool {
+    let Report::Unreachable { node_id: None, addr, .. } = report else { return false };
+    // `live_nodes` includes this node.
+    core.seeds.only_remembers(addr) && core.node.snapshot().live_nodes().nth(1).is_some()
 }
 
 /// Makes a seed optional if the transport reports it as unreachable. It is still contacted.

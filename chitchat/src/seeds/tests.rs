@@ -213,3 +213,62 @@ async fn the_warning_about_an_unreachable_seed_mentions_the_skipped_ones() {
         assert_eq!(line.contains(skipped), is_skipped, "{line}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_node_without_peers_warns_about_a_remembered_address() {
+    let log = Log::start("chitchat", Level::INFO);
+    let [peer, absent, remembered] = [1, 8, 9].map(|host| addr(host).to_string());
+
+    for has_peer in [false, true] {
+        // Like timeouts, the reports come later than the replies.
+        let network = MemoryNetwork::new(1);
+        let mut conditions = Conditions::default();
+        conditions.report_unreachable = false;
+        network.set_conditions(conditions);
+        let _peer = start(&network, if has_peer { 1 } else { 3 }, &["10.0.0.7:7280"]).await;
+        let node = start(&network, 2, &[&peer, &absent, &remembered]).await;
+        super::mark_remembered_seeds(&node, std::slice::from_ref(&remembered));
+        sleep(node.gossip_interval()).await;
+        assert_eq!(live(&node) == 2, has_peer);
+
+        network.set_conditions(Conditions::default());
+        sleep(seconds(10)).await;
+
+        let lines = log.take();
+        let warns_about = |seed: &str| {
+            lines.iter().any(|(_, line)| line.contains("is unreachable") && line.contains(seed))
+        };
+        assert!(warns_about(&absent), "{lines:?}");
+        assert_eq!(warns_about(&remembered), !has_peer, "{lines:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_advice_to_remove_a_silent_seed_is_only_for_a_configured_address() {
+    let log = Log::start("chitchat", Level::INFO);
+    let silent = addr(9).to_string();
+    publish(NAME, &[1, 9], Duration::ZERO);
+
+    for (seeds, remembered, is_advised) in [
+        (&[NAME][..], vec![], false),
+        (&[NAME, "10.0.0.1:7280"], vec![], false),
+        (&[NAME, &silent], vec![silent.clone()], false),
+        (&[NAME, &silent], vec![], true),
+    ] {
+        let network = MemoryNetwork::new(1);
+        let mut conditions = Conditions::default();
+        conditions.report_unreachable = false;
+        network.set_conditions(conditions);
+        let _seed = start(&network, 1, &[]).await;
+        sleep(seconds(5)).await;
+
+        let node = start(&network, 2, seeds).await;
+        super::mark_remembered_seeds(&node, &remembered);
+        assert_eq!(awaited_seeds(&node).await, [addr(9)]);
+
+        let lines = log.take();
+        let message = "the start has waited for seeds that did not reply; ";
+        let (_, line) = lines.iter().find(|(_, line)| line.contains(message)).unwrap();
+        assert_eq!(line.contains("remove stale ones from `seeds`"), is_advised, "{line}");
+    }
+}
