@@ -65,6 +65,8 @@ spec:
             - { name: CHITCHAT_ADMIN_HTTP_HOSTS, value: "chitchat,*.chitchat,*.svc,*.svc.cluster.local" }
             # Keys that were set outlive a crash of the container, and end with the pod.
             - { name: CHITCHAT_STATE_DIR, value: /var/lib/chitchat }
+            # Each pod holds the state of all nodes. Keep replicas times this below half its memory limit.
+            - { name: CHITCHAT_LIMITS_MAX_BYTES_PER_NODE, value: 32MiB }
           ports:
             - { name: gossip, containerPort: 7280, protocol: UDP }
             - { name: admin, containerPort: 7281, protocol: TCP }

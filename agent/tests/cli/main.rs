@@ -29,6 +29,7 @@ mod installed;
 mod join;
 mod keys;
 mod log;
+mod memory_limit;
 mod node;
 mod permissions;
 mod process;
