@@ -3,13 +3,12 @@
 mod signals;
 
 use std::ffi::OsString;
-use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use chitchat_admin::api::WriteResult;
+use chitchat_admin::api::{Node, WriteResult};
 use chitchat_admin::headers::HOLDER;
 use clap::Args;
 use hyper::Method;
@@ -23,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use self::signals::{Forwarder, subscribe};
 use super::child;
 use super::keys::{key_path, warn_if_held_back};
-use crate::client::{Client, SocketId, Target};
+use crate::client::{Client, SocketId, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
@@ -34,8 +33,8 @@ const MIN_TTL: Duration = Duration::from_secs(1);
 const RENEWALS_PER_TTL: u32 = 3;
 /// Time between attempts while the agent is away.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Time between checks for a restart of the agent, which loses the key.
-const RESTART_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between checks whether the key needs a write before its next renewal.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the exit waits for an agent that hangs. The key expires anyway.
 const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
 
@@ -63,8 +62,8 @@ pub(crate) struct HoldArgs {
     ///
     /// This lets clients move away before the command closes its port. It applies to TERM, INT and
     /// QUIT, and without a terminal to WINCH. A second such signal is forwarded immediately. If
-    /// the command still runs 10s after QUIT or WINCH, the key is set again, unless Linux shows
-    /// that it has closed a listening socket.
+    /// the command still runs 10s after QUIT or WINCH, the key is set again, unless it has another
+    /// value, or Linux shows that the command has closed a listening socket.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     drain: Option<Duration>,
     #[command(flatten)]
@@ -89,10 +88,12 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let mut lease = Lease {
         client: Client::new(&args.target).with_header(HOLDER, holder),
         holder,
+        key: args.key.clone(),
         set_path: key_path(&args.key, Some(args.ttl))?,
         delete_path: key_path(&args.key, None)?,
         value: args.value.clone(),
         interval: args.ttl / RENEWALS_PER_TTL,
+        is_restored: false,
         is_sent: false,
         socket: None,
     };
@@ -135,7 +136,7 @@ impl HeldKey<'_> {
 
     /// Sets the key again after a drain.
     fn restore(&mut self) {
-        self.lease = self.lease.successor();
+        self.lease = self.lease.restored();
         self.start_renewals();
     }
 
@@ -164,22 +165,26 @@ impl HeldKey<'_> {
 struct Lease {
     client: Client,
     holder: u64,
+    key: String,
     set_path: String,
     delete_path: String,
     value: String,
     interval: Duration,
+    /// Whether it follows a drain. The command may only be slow to stop, so the lease yields to
+    /// any other value, such as that of the command's replacement.
+    is_restored: bool,
     is_sent: bool,
-    /// The agent's socket just before the last write.
+    /// The agent's socket just before the last request.
     socket: Option<SocketId>,
 }
 
 impl Lease {
     /// A lease that no agent has received yet, so [`keep`](Self::keep) writes it immediately. It has
     /// another holder, so that a late deletion of this one does not affect it.
-    fn successor(&self) -> Lease {
+    fn restored(&self) -> Lease {
         let holder = self.holder.wrapping_add(1);
         let client = self.client.clone().with_header(HOLDER, holder);
-        Lease { client, holder, is_sent: false, ..self.clone() }
+        Lease { client, holder, is_restored: true, is_sent: false, ..self.clone() }
     }
 
     async fn set(&mut self) -> Result<WriteResult, Failure> {
@@ -188,13 +193,30 @@ impl Lease {
         self.client.request(Method::PUT, &self.set_path, self.value.clone()).await
     }
 
-    /// Waits until the agent that got the last write has stopped or was replaced.
+    /// Whether the key has a value that this lease must neither replace nor delete.
+    async fn must_yield(&self) -> Result<bool, Failure> {
+        if !self.is_restored {
+            return Ok(false);
+        }
+
+        let node: Node =
+            self.client.get(&format!("/v1/self?prefix={}", encoded(&self.key))).await?;
+        Ok(node.keys.get(&self.key).is_some_and(|value| *value != self.value))
+    }
+
+    /// Returns `None` if the lease yields to another value.
+    async fn renew(&mut self) -> Result<Option<WriteResult>, Failure> {
+        self.socket = self.client.socket_id();
+        if self.must_yield().await? { Ok(None) } else { self.set().await.map(Some) }
+    }
+
+    /// Waits until the agent that got the last request has stopped or was replaced.
     ///
     /// An open connection would show that sooner. However, the agent limits its connections, so
     /// many holders would lock out `watch` and other commands.
     async fn agent_changed(&self) {
         while self.client.socket_id() == self.socket {
-            sleep(RESTART_CHECK_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -202,25 +224,36 @@ impl Lease {
     /// or it could overtake the deletion.
     async fn keep(mut self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
         let (mut is_failing, mut held_back) = (false, None);
+        let mut pause = if self.is_sent { self.interval } else { Duration::ZERO };
         loop {
             tokio::select! {
-                () = sleep(if is_failing { RETRY_INTERVAL } else { self.interval }) => {}
-                () = ready(()), if !self.is_sent => {}
+                () = sleep(pause) => {}
                 () = self.agent_changed() => {}
                 _ = &mut stopped => break,
             }
-            let renewed = self.set().await;
+
+            let renewed = self.renew().await;
             match (&renewed, is_failing) {
                 (Err(error), false) => output::notice(&format!("{error}; trying again")),
-                (Ok(_), true) => output::notice(&"the key is set again"),
+                (Ok(Some(_)), true) => output::notice(&"the key is set again"),
                 _ => {}
             }
             is_failing = renewed.is_err();
-            if let Ok(written) = renewed
+            pause = match renewed {
+                Ok(Some(_)) => self.interval,
+                Ok(None) => self.interval.min(CHECK_INTERVAL),
+                Err(_) => RETRY_INTERVAL,
+            };
+
+            if let Ok(Some(written)) = renewed
                 && std::mem::replace(&mut held_back, written.held_back) != written.held_back
             {
                 warn_if_held_back(&self.client, held_back).await;
             }
+        }
+
+        if !self.is_sent || self.must_yield().await? {
+            return Ok(());
         }
         let deleted = self.client.request(Method::DELETE, &self.delete_path, String::new());
         deleted.await.map(|_: WriteResult| ())

@@ -235,6 +235,45 @@ fn after_a_drain_only_a_server_that_is_not_stopping_is_listed_again() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_key_is_restored_after_a_drain_only_while_it_has_no_other_value() {
+    let agent = Agent::start("a", &[]);
+    let mut servers = ["taken", "freed", "taken-later"].map(|key| {
+        let mut command = chitchat(["hold", key, "old", "--ttl=1s", "--drain=0s", "--socket"]);
+        let script = "trap 'echo quit' QUIT; echo; while kill -0 $PPID; do sleep 0.5; done";
+        command.arg(agent.socket()).args(["--", "env", "--default-signal", "sh", "-c", script]);
+        let mut hold = Running::start(&mut command);
+        hold.line();
+        hold.signal("QUIT");
+        hold.line();
+        hold
+    });
+    let until_restored =
+        |key| agent.until(&["members", "a", "--json"], |node| node["keys"][key] == "old");
+
+    agent.run(&["set", "taken=new", "freed=new"]).success();
+    for server in &mut servers {
+        server.log_line("keeps running");
+    }
+    until_restored("taken-later");
+    // A renewal that is already on its way can still overwrite the value.
+    block_until("the new value outlasts several renewals", || {
+        agent.run(&["set", "taken=new", "taken-later=new"]).success();
+        (0..3).all(|_| {
+            agent.run(&["delete", "freed"]).success();
+            let keys = until_restored("freed")["keys"].take();
+            keys["taken"] == "new" && keys["taken-later"] == "new"
+        })
+    });
+
+    for server in &mut servers {
+        server.signal("TERM");
+        server.wait();
+    }
+    assert_eq!(agent.keys_of("a"), json!({"taken": "new", "taken-later": "new"}));
+}
+
+#[test]
 fn a_drain_stops_the_command_even_without_an_agent() {
     let agent = Agent::start("a", &[]);
     let mut hold = start_with_drain(&agent, "1ms", "trap 'exit 7' TERM");

@@ -58,7 +58,7 @@ impl Forwarder {
 
             self.until_survived(&listeners).await;
             output::notice_in_background(&format!(
-                "the command keeps running; setting {:?} again",
+                "the command keeps running; setting {:?} again unless it has another value",
                 key.name
             ));
             key.restore();
