@@ -19,13 +19,14 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use self::signals::{Forwarder, subscribe};
+use self::signals::Forwarder;
 use super::child;
 use super::keys::{key_path, warn_if_held_back};
 use crate::client::{Client, SocketId, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
+use crate::platform::Signals;
 
 /// Shorter times would need renewals faster than a busy host can promise.
 const MIN_TTL: Duration = Duration::from_secs(1);
@@ -268,17 +269,17 @@ async fn run(
 ) -> io::Result<ExitStatus> {
     let signals =
         [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::WINCH];
-    let mut subscriptions = signals.into_iter().map(subscribe).collect::<io::Result<Vec<_>>>()?;
+    let mut signals = Signals::new(&signals)?;
     let child_exits = unix::signal(SignalKind::child())?;
     let child = command.spawn()?;
     // Only now, so that a command under `nohup` inherits that it is ignored.
-    subscriptions.extend(subscribe(Signal::HUP).ok());
+    let _ = signals.add(Signal::HUP);
 
     let pid = pid_of(&child).ok_or_else(|| io::Error::other("it has no process id"))?;
     tokio::select! {
         biased;
         status = exit_status(child, child_exits) => status,
-        never = Forwarder::new(subscriptions, pid).run(key, drain) => match never {},
+        never = Forwarder::new(signals, pid).run(key, drain) => match never {},
     }
 }
 

@@ -10,6 +10,8 @@ mod container;
 mod listening;
 #[cfg(unix)]
 mod processes;
+#[cfg(unix)]
+mod signals;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
@@ -18,6 +20,8 @@ mod system;
 pub(crate) use container::{has_visitor, is_visiting};
 #[cfg(unix)]
 pub(crate) use listening::descendant_listeners;
+#[cfg(unix)]
+pub(crate) use signals::{Received, Signals};
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,

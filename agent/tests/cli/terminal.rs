@@ -1,4 +1,4 @@
-//! `chitchat watch --exec` and `hold` on a terminal, which util-linux's `script` provides.
+//! Commands on a terminal, which util-linux's `script` provides.
 
 use std::io::{PipeWriter, Write as _};
 use std::process::Command;
@@ -7,7 +7,7 @@ use chitchat_test_support::process::output;
 
 use crate::agent::Agent;
 use crate::handlers::send;
-use crate::process::Running;
+use crate::process::{Running, run};
 
 /// Asks for a password, as sudo does.
 const HANDLER: &str = "exec </dev/tty; stty -echo; echo asks; read word; echo \"got $word\"";
@@ -121,5 +121,59 @@ fn sigwinch_starts_a_drain_only_without_a_terminal() {
         };
         session.expect_line(expected);
         session.screen.wait();
+    }
+}
+
+/// Prints the process id of `hold`, and then each signal that it receives.
+const PRINT_SIGNALS: &str = r#"perl -e '$| = 1;
+    $SIG{$_} = sub { print "got $_[0]\n" } for qw(INT QUIT USR1);
+    print getppid, "\n";
+    sleep 1 while getppid > 1'"#;
+
+/// Returns the session, and a function that sends a signal to its `hold`.
+fn hold_in_terminal(agent: &Agent, command: &str) -> Option<(Session, impl Fn(&str) + use<>)> {
+    let hold = format!(r#"stty -echo; exec "$PROGRAM" hold --socket "$SOCKET" web up {command}"#);
+    let mut session = Session::start(agent, &hold)?;
+    let pid = session.screen.line().trim().to_owned();
+    let send = move |signal: &str| {
+        run(Command::new("sh").args(["-c", &format!("kill -{signal} {pid}")])).success();
+    };
+    Some((session, send))
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn hold_forwards_the_signals_of_other_processes_in_a_terminal() {
+    let agent = Agent::start("a", &[]);
+    for (flags, signal) in [("", "INT"), ("", "QUIT"), ("--drain=0s 2>/dev/null", "QUIT")] {
+        let command = format!("{flags} -- {PRINT_SIGNALS}");
+        let Some((mut session, send)) = hold_in_terminal(&agent, &command) else { return };
+
+        send(signal);
+
+        session.expect_line(&format!("got {signal}"));
+        send("TERM");
+        assert_eq!(session.screen.wait(), Some(143));
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_signal_from_the_keyboard_reaches_the_command_of_hold_once() {
+    let agent = Agent::start("a", &[]);
+    for prefix in ["--", "</dev/null --", "-- setsid"] {
+        let command = format!("{prefix} {PRINT_SIGNALS}");
+        let Some((mut session, send)) = hold_in_terminal(&agent, &command) else { return };
+
+        for (key, signal) in [("\x03", "INT"), ("\x1c", "QUIT")].repeat(5) {
+            session.press(key);
+            session.expect_line(&format!("got {signal}"));
+
+            // A second copy would arrive before this signal.
+            send("USR1");
+            session.expect_line("got USR1");
+        }
+        send("TERM");
+        assert_eq!(session.screen.wait(), Some(143));
     }
 }

@@ -3,31 +3,23 @@
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::fs::File;
-use std::future::poll_fn;
-use std::io;
 use std::pin::pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use humantime::format_duration;
-use rustix::process::{Pid, Signal, getpgrp, kill_process};
-use tokio::signal::unix::{self, SignalKind};
+use nix::unistd::{self, getpgid, getpgrp};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
 use super::HeldKey;
-use crate::{output, platform};
+use crate::output;
+use crate::platform::{self, Received, Signals};
 
 /// A command that still serves this long after QUIT or WINCH is assumed not to stop on them.
 const SURVIVAL_TIME: Duration = Duration::from_secs(10);
 
-pub(super) type Subscription = (Signal, unix::Signal);
-
-pub(super) fn subscribe(signal: Signal) -> io::Result<Subscription> {
-    unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream))
-}
-
 pub(super) struct Forwarder {
-    subscriptions: Vec<Subscription>,
+    signals: Signals,
     command: Pid,
     /// Whether TERM or INT has arrived. The other stop signals are ambiguous: QUIT stops nginx, but
     /// only makes a JVM print its threads.
@@ -35,8 +27,8 @@ pub(super) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(super) fn new(subscriptions: Vec<Subscription>, command: Pid) -> Forwarder {
-        Forwarder { subscriptions, command, is_terminating: false }
+    pub(super) fn new(signals: Signals, command: Pid) -> Forwarder {
+        Forwarder { signals, command, is_terminating: false }
     }
 
     /// Drop this once the command is reaped, because its process id can then be reused.
@@ -66,11 +58,11 @@ impl Forwarder {
     }
 
     /// Deletes the key, and forwards `first` after `time`, unless another signal replaces it.
-    async fn drain(&mut self, first: Signal, key: &mut HeldKey<'_>, time: Duration) {
+    async fn drain(&mut self, first: Received, key: &mut HeldKey<'_>, time: Duration) {
         output::notice_in_background(&format!(
             "draining: deleting {:?}, and forwarding {} in {}",
             key.name,
-            name(first),
+            name(first.signal),
             format_duration(time)
         ));
 
@@ -81,9 +73,9 @@ impl Forwarder {
                 // Start the deletion before a second signal is forwarded.
                 biased;
                 () = &mut drained => break,
-                signal = self.next_stop_signal() => {
-                    self.forward(signal);
-                    is_replaced |= signal == first || terminates(signal);
+                next = self.next_stop_signal() => {
+                    self.forward(next);
+                    is_replaced |= next.signal == first.signal || terminates(next.signal);
                 }
             }
         }
@@ -110,34 +102,24 @@ impl Forwarder {
     }
 
     /// Forwards other signals in the meantime. Cancel-safe.
-    async fn next_stop_signal(&mut self) -> Signal {
+    async fn next_stop_signal(&mut self) -> Received {
         loop {
-            let signal = self.next_signal().await;
-            self.is_terminating |= terminates(signal);
-            if asks_to_stop(signal) {
-                return signal;
+            let received = self.signals.next().await;
+            self.is_terminating |= terminates(received.signal);
+            if asks_to_stop(received.signal) {
+                return received;
             }
-            self.forward(signal);
+            self.forward(received);
         }
     }
 
-    async fn next_signal(&mut self) -> Signal {
-        poll_fn(|context| {
-            let mut subscriptions = self.subscriptions.iter_mut();
-            let found = subscriptions.find_map(|(signal, stream)| {
-                stream.poll_recv(context).is_ready().then_some(*signal)
-            });
-            found.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
-    }
-
-    fn forward(&self, signal: Signal) {
-        // A terminal sends these to the command too, and many programs exit immediately on a second
-        // one.
-        let is_from_terminal = [Signal::INT, Signal::QUIT].contains(&signal)
-            && rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
-        if !is_from_terminal {
+    /// Skips a signal that the command has already received, because many programs exit immediately
+    /// on a second one.
+    fn forward(&self, Received { signal, is_from_keyboard }: Received) {
+        // Unlike rustix, nix allows for a group whose leader is outside this PID namespace.
+        let command = unistd::Pid::from_raw(self.command.as_raw_pid());
+        let has_arrived = is_from_keyboard && getpgid(Some(command)) == Ok(getpgrp());
+        if !has_arrived {
             // It may just have exited.
             let _ = kill_process(self.command, signal);
         }
