@@ -8,6 +8,7 @@ use chitchat::Stats;
 use chitchat_admin::api::{Health, Node, Nodes, Status};
 use chitchat_admin::headers::MAX_VALUE_LEN;
 use clap::Args;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::node_in_path;
@@ -92,16 +93,31 @@ async fn follow(client: &Client, path: &str) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() {
         return Err(Failure::usage("--watch needs a terminal; use `chitchat watch` in scripts"));
     }
+
     let mut changes = client.stream("/v1/watch").await?;
-    loop {
-        let nodes: Nodes = client.get(path).await?;
-        let text = list(nodes, families(client).await).join("\n");
-        output::line(&format!("{CLEAR}{text}"))?;
-        sleep(PAUSE).await;
-        // Update on a timeout too: the times have changed.
-        if let Ok(change) = timeout(SECOND, changes.next()).await {
-            change?;
+    let changed = Notify::new();
+    // The node drops a client that falls behind, so this reads on between two updates.
+    let read = async {
+        loop {
+            changes.next().await?;
+            changed.notify_one();
         }
+    };
+    let print = async {
+        loop {
+            let nodes: Nodes = client.get(path).await?;
+            let text = list(nodes, families(client).await).join("\n");
+            output::line(&format!("{CLEAR}{text}"))?;
+
+            sleep(PAUSE).await;
+            // Update on a timeout too: the times have changed.
+            let _ = timeout(SECOND, changed.notified()).await;
+        }
+    };
+
+    tokio::select! {
+        ended = read => ended,
+        ended = print => ended,
     }
 }
 

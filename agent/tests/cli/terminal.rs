@@ -1,6 +1,7 @@
 //! Commands on a terminal, which util-linux's `script` provides.
 
-use std::io::{PipeWriter, Write as _};
+use std::io::{BufRead as _, BufReader, PipeWriter, Write as _};
+use std::os::unix::net::UnixListener;
 use std::process::Command;
 
 use chitchat_test_support::process::output;
@@ -176,4 +177,30 @@ fn a_signal_from_the_keyboard_reaches_the_command_of_hold_once() {
         send("TERM");
         assert_eq!(session.screen.wait(), Some(143));
     }
+}
+
+/// An agent drops a client that falls behind, but only after a minute. This one ends its stream
+/// after many events, which `members` only finds out by reading them all.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn members_keeps_up_with_more_changes_than_it_displays() {
+    let agent = Agent::start("a", &[]);
+    let nodes = agent.get("/v1/nodes");
+    std::fs::remove_file(agent.socket()).expect("removed");
+    let listener = UnixListener::bind(agent.socket()).expect("a socket");
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let body =
+                if head.contains("/v1/watch") { "{}\n".repeat(5_000) } else { nodes.clone() };
+            let _ = write!(client, "HTTP/1.0 200 OK\r\n\r\n{body}");
+        }
+    });
+
+    let members = r#""$PROGRAM" members --watch --socket "$SOCKET""#;
+    let Some(mut session) = Session::start(&agent, members) else { return };
+
+    assert_eq!(session.screen.wait(), Some(3));
+    while !session.screen.line().contains("has stopped") {}
 }
