@@ -94,6 +94,7 @@ pub(super) async fn run(
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
     let mut signals = Signals::new(hang_up)?;
+    platform::take_over_stop_signals();
 
     let mut credentials = Credentials::default();
     let node = tokio::select! {

@@ -26,7 +26,7 @@ use crate::client::{Client, SocketId, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
-use crate::platform::Signals;
+use crate::platform::{self, Signals};
 
 /// Shorter times would need renewals faster than a busy host can promise.
 const MIN_TTL: Duration = Duration::from_secs(1);
@@ -270,6 +270,8 @@ async fn run(
     let signals =
         [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::WINCH];
     let mut signals = Signals::new(&signals)?;
+    platform::take_over_stop_signals();
+
     let child_exits = unix::signal(SignalKind::child())?;
     let child = command.spawn()?;
     // Only now, so that a command under `nohup` inherits that it is ignored.

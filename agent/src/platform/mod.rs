@@ -7,6 +7,8 @@
 #[cfg(unix)]
 mod container;
 #[cfg(unix)]
+mod first_process;
+#[cfg(unix)]
 mod listening;
 #[cfg(unix)]
 mod processes;
@@ -19,9 +21,11 @@ mod system;
 #[cfg(unix)]
 pub(crate) use container::{has_visitor, is_visiting};
 #[cfg(unix)]
+pub(crate) use first_process::take_over_stop_signals;
+#[cfg(unix)]
 pub(crate) use listening::descendant_listeners;
 #[cfg(unix)]
-pub(crate) use signals::{Received, Signals};
+pub(crate) use signals::{Received, Signals, is_ignored};
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,

@@ -58,6 +58,15 @@ impl Signals {
     }
 }
 
+/// Whether the parent has made this process ignore a signal, as `nohup` does. Where the system does
+/// not say, assumes `nohup`.
+pub(crate) fn is_ignored(signal: Signal) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    mask.map_or(signal == Signal::HUP, |mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
+}
+
 fn received(info: &siginfo_t) -> Option<Received> {
     let signal = Signal::from_named_raw(info.si_signo)?;
     let has_key = [Signal::INT, Signal::QUIT].contains(&signal);

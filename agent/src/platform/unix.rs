@@ -49,6 +49,8 @@ pub(crate) enum Command {
 
 impl Command {
     pub(crate) fn run(&self) -> Result<(), Failure> {
+        super::first_process::exit_on_stop_signals();
+
         match self {
             Self::Agent(args) => agent::run(args),
             Self::Members(args) => block_on(commands::members(args)),

@@ -21,6 +21,7 @@ use super::{RETRY_INTERVAL, WatchArgs};
 use crate::commands::child;
 use crate::exit::Failure;
 use crate::output;
+use crate::platform::{self, is_ignored};
 
 /// Time between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -207,21 +208,16 @@ pub(super) fn stop_signal(catches: bool) -> impl Future<Output = Signal> {
         |signal: Signal| Some((signal, unix::signal(SignalKind::from_raw(signal.as_raw())).ok()?));
     let mut streams: Vec<_> =
         signals.filter(|signal| catches && !is_ignored(*signal)).filter_map(listen).collect();
+    if catches {
+        platform::take_over_stop_signals();
+    }
+
     poll_fn(move |context| {
         let mut streams = streams.iter_mut();
         let found =
             streams.find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
         found.map_or(Poll::Pending, Poll::Ready)
     })
-}
-
-/// Whether the parent has made this process ignore a signal, as `nohup` does. Where the system does
-/// not say, assumes `nohup`.
-fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
-    mask.map_or(signal == Signal::HUP, |mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
 }
 
 /// Ends this process by a signal that it has caught: to systemd, that is a clean stop, and an exit
