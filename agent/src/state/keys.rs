@@ -10,14 +10,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use chitchat_admin::KeyStore;
 use serde::{Deserialize, Serialize};
 
-use super::directory::{Directory, hash};
+use super::directory::{self, Content, Directory, hash};
 
 type KeyValues = BTreeMap<String, String>;
 
 /// A key and its new value. `None` if it has no lasting one.
 pub(crate) type Change<'a> = (&'a str, Option<&'a str>);
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 struct Record<Text> {
     key: Text,
     value: Text,
@@ -38,6 +38,8 @@ struct Index {
     configured: KeyValues,
     /// The keys that may have a file.
     stored: BTreeSet<String>,
+    /// The keys whose last write has failed, so the disk may lack what their files appear to hold.
+    unconfirmed: BTreeSet<String>,
     /// The keys that are being changed.
     reserved: BTreeSet<String>,
 }
@@ -165,10 +167,22 @@ impl StoredKeys {
         changes.iter().filter_map(file).collect()
     }
 
+    /// Whether a file already holds this record.
+    fn is_stored(&self, name: &str, record: &Record<String>) -> bool {
+        let is_unconfirmed = self.index().unconfirmed.contains(&record.key);
+        !is_unconfirmed
+            && matches!(
+                directory::read::<Record<String>>(&self.folder.path, name),
+                Ok(Content::Whole(found)) if found == *record
+            )
+    }
+
     /// Records which keys have a file after a commit, releases them, and waits for the disk.
     fn finish(&self, reservation: Reservation<'_>, committed: io::Result<()>) -> io::Result<()> {
+        let changes = reservation.changes;
         let mut index = self.index();
-        for (key, value) in reservation.changes {
+        for (key, value) in changes {
+            index.unconfirmed.remove(*key);
             if value.is_some() {
                 index.stored.insert((*key).to_owned());
             } else if committed.is_ok() {
@@ -179,7 +193,10 @@ impl StoredKeys {
         drop(reservation);
 
         let stored = committed.and_then(|()| self.folder.sync());
-        stored.map_err(|error| self.explain(&error, "a restart may undo this change"))
+        stored.map_err(|error| {
+            self.index().unconfirmed.extend(changes.iter().map(|(key, _)| (*key).to_owned()));
+            self.explain(&error, "a restart may undo this change")
+        })
     }
 
     fn explain(&self, error: &io::Error, outcome: &str) -> io::Error {
@@ -202,11 +219,15 @@ impl KeyStore for StoredKeys {
 
     fn write_all(&self, changes: &[Change<'_>], apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
         let reservation = self.reserve(changes);
-        let files = self.files(changes);
+        let mut files = self.files(changes);
         if files.is_empty() {
             apply();
             return Ok(());
         }
+
+        // Even if no file remains, the directory is synced, because the write that has stored
+        // these values may still be waiting for that.
+        files.retain(|(name, record)| !record.as_ref().is_some_and(|it| self.is_stored(name, it)));
 
         let unchanged =
             if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };
@@ -225,10 +246,33 @@ impl KeyStore for StoredKeys {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
     use std::sync::mpsc;
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn a_write_is_not_skipped_after_a_failure_or_if_its_file_is_damaged() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = Arc::new(Directory::lock(folder.path()).unwrap());
+        let keys = StoredKeys::new(directory, KeyValues::new());
+        let file = folder.path().join(file_name("key"));
+        let changes = [("key", Some("value"))];
+        let replaces_file = || {
+            let inode = || file.metadata().map(|file| file.ino()).ok();
+            let before = inode();
+            keys.write_all(&changes, &mut || true).unwrap();
+            inode() != before
+        };
+        assert_eq!([replaces_file(), replaces_file()], [true, false]);
+
+        keys.finish(keys.reserve(&changes), Err(io::ErrorKind::StorageFull.into())).unwrap_err();
+        assert_eq!([replaces_file(), replaces_file()], [true, false]);
+
+        std::fs::write(&file, "damaged").unwrap();
+        assert_eq!([replaces_file(), replaces_file()], [true, false]);
+    }
 
     #[test]
     fn the_node_and_the_disk_get_concurrent_changes_of_a_key_in_the_same_order() {

@@ -127,6 +127,21 @@ fn the_keys_of_a_batch_change_only_while_its_journal_is_on_disk() {
 }
 
 #[test]
+fn only_values_that_are_not_stored_yet_are_written() {
+    let state = crate::short_folder();
+    start(state.path(), &[]).run(&["set", "zone=a", "tier=b"]).success();
+    let Some(traced) = Traced::start("a", state.path(), &[]) else { return };
+    let one_write = [SyncFile, RenameKey, SyncDirectory];
+
+    assert_eq!(traced.calls_of(&["set", "zone=a", "tier=b"]), [SyncDirectory]);
+    assert_eq!(traced.calls_of(&["set", "zone=a", "tier=c"]), one_write);
+    assert_eq!(traced.calls_of(&["set", "tier", "c"]), [SyncDirectory]);
+
+    traced.agent.run(&["set", "tier", "c", "--ttl=1h"]).success();
+    assert_eq!(traced.calls_of(&["set", "tier", "c"]), one_write);
+}
+
+#[test]
 fn a_reload_removes_stored_keys_only_while_its_journal_is_on_disk() {
     let config = Folder::with("");
     let state = crate::short_folder();
