@@ -1,7 +1,7 @@
 //! Prints text for people, coloured on terminals, and JSON for programs.
 
 use std::fmt::{Display, Write as _};
-use std::io::{ErrorKind, Write as _};
+use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use chitchat::__internal::Span;
@@ -39,9 +39,19 @@ impl Style {
     }
 }
 
-/// Prints a line. If the output is closed, ends the command silently.
+/// Prints a line for people. Except on a terminal, colours and other control characters are removed.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
-    let mut out = anstream::stdout().lock();
+    write_line(anstream::stdout().lock(), text)
+}
+
+/// Prints a user's value: escaped on a terminal, and otherwise exactly as it is.
+pub(crate) fn value(text: &str) -> Result<(), Failure> {
+    let out = io::stdout();
+    if out.is_terminal() { line(&printable(text)) } else { write_line(out.lock(), text) }
+}
+
+/// If the output is closed, ends the command silently.
+fn write_line(mut out: impl io::Write, text: &str) -> Result<(), Failure> {
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::output_closed()),
         written => written.map_err(|error| Failure::failed(format!("cannot write: {error}"))),
@@ -63,7 +73,7 @@ pub(crate) fn notice(text: &impl Display) {
 pub(crate) fn notice_in_background(text: &str) {
     let line = format!("chitchat: {}\n", printable(text));
     // Bypass the lock of standard error, so that other output does not wait for this thread.
-    let write = move || rustix::io::write(std::io::stderr(), line.as_bytes());
+    let write = move || rustix::io::write(io::stderr(), line.as_bytes());
     let _ = std::thread::Builder::new().spawn(write);
 }
 

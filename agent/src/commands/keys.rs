@@ -117,10 +117,8 @@ pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
     }
     if args.json {
         output::json(&Value { node_id: &node.node_id, key, value })
-    } else if std::io::stdout().is_terminal() {
-        output::line(&output::printable(value))
     } else {
-        output::line(value)
+        output::value(value)
     }
 }
 

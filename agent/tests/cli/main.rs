@@ -32,6 +32,7 @@ mod log;
 mod memory_limit;
 mod node;
 mod permissions;
+mod pipes;
 mod process;
 mod readiness_peers;
 mod ready;
