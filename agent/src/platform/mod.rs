@@ -31,4 +31,4 @@ pub(crate) use system::{
     resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,
 };
 #[cfg(unix)]
-pub(crate) use system::{process_exit, unix_address};
+pub(crate) use system::{output_closed, process_exit, unix_address};

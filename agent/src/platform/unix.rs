@@ -4,16 +4,20 @@ use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Resource, Signal, getrlimit, kill_process, setrlimit, test_kill_process,
 };
 use tempfile::TempDir;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::process;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -92,7 +96,7 @@ pub(crate) async fn process_exit(pid: Pid) {
     #[cfg(target_os = "linux")]
     #[allow(deprecated, reason = "it is sound for an `OwnedFd`, and its successor is unsafe")]
     if let Ok(process) = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())
-        && let Ok(process) = tokio::io::unix::AsyncFd::new(process)
+        && let Ok(process) = AsyncFd::new(process)
     {
         let _ = process.readable().await;
         return;
@@ -100,6 +104,25 @@ pub(crate) async fn process_exit(pid: Pid) {
 
     while test_kill_process(pid) != Err(Errno::SRCH) {
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until standard output has lost its reader. Returns `None` if that cannot be observed.
+pub(crate) async fn output_closed() -> Option<()> {
+    let output = io::stdout().as_fd().try_clone_to_owned().ok()?;
+    let kind = FileType::from_raw_mode(fstat(&output).ok()?.st_mode);
+    if !matches!(kind, FileType::Fifo | FileType::Socket) {
+        return None;
+    }
+
+    #[allow(deprecated, reason = "it is sound for an `OwnedFd`, and its successor is unsafe")]
+    let output = AsyncFd::with_interest(output, Interest::WRITABLE).ok()?;
+    loop {
+        let mut event = output.writable().await.ok()?;
+        if event.ready().is_write_closed() {
+            return Some(());
+        }
+        event.clear_ready();
     }
 }
 

@@ -24,7 +24,7 @@ use self::handler::Handler;
 use crate::client::{Client, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
-use crate::output;
+use crate::{output, platform};
 
 /// Time between attempts to reconnect, or to start the command.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,6 +93,9 @@ pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
         biased;
         signal = stop_signal => Ok(signal),
         followed = follow => followed.map(|never| match never {}),
+        Some(()) = platform::output_closed(), if args.exec.is_empty() => {
+            Err(Failure::output_closed())
+        }
     };
     if let Some(handler) = &mut handler {
         handler.stop().await;
