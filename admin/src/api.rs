@@ -65,6 +65,9 @@ pub const MAX_BODY_LEN: usize = 16 << 20;
 /// - `where=role=indexer`: only nodes with this key-value. Once per key; all must match.
 /// - `where=drain!=yes`: only nodes that lack this key, or have another value. Up to 64 times.
 /// - `prefix=shard/`: shows only keys with this prefix. Also for a single node.
+///
+/// Nodes may be missing until the responding member has caught up with its cluster. The JSON repeats
+/// that field of [`NodeCondition`] as `caught_up`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -73,6 +76,10 @@ pub struct Nodes {
     pub cluster_id: String,
     /// The responding member.
     pub self_node_id: String,
+    /// Whether the responding member has caught up with its cluster since it started. Until then,
+    /// nodes may be missing. Absent before version 0.1.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    caught_up: Option<bool>,
     /// The selected nodes, ordered by id.
     pub nodes: Vec<Node>,
 }

@@ -10,17 +10,21 @@ mod verdict;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use chitchat::{ChitchatHandle, JoinReport, NodeId};
+use chitchat::{ChitchatHandle, Error, JoinReport, NodeId};
 use futures_util::FutureExt as _;
 use tokio::task::unconstrained;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::facts::Facts;
 use crate::api::{NodeCondition, ProblemKind};
 use crate::key_store::KeyStore;
 use crate::leases::Leases;
 use crate::rejections::Rejections;
+
+/// How often a waiting client checks whether only states beyond the limits are missing.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Checkup {
     pub(crate) node: ChitchatHandle,
@@ -72,6 +76,14 @@ impl Checkup {
             || self.has_all_it_can_hold();
         self.caught_up.fetch_or(caught_up, Ordering::Relaxed);
         caught_up
+    }
+
+    /// Waits until the node has caught up. Fails if it stops first.
+    pub(crate) async fn caught_up(&self) -> Result<(), Error> {
+        while !self.update_caught_up() {
+            timeout(CHECK_INTERVAL, self.node.synced()).await.unwrap_or(Ok(()))?;
+        }
+        Ok(())
     }
 
     /// A state beyond this node's limits never arrives. To wait for it would let one member keep

@@ -9,6 +9,10 @@ use chitchat::{BroadcastError, ChitchatHandle, Error, ForgetError, WriteError};
 
 use crate::api;
 
+/// Why an answer about other nodes would be incomplete.
+pub(crate) const NOT_CAUGHT_UP: &str =
+    "this node has not caught up with its cluster; try again later, or check its seeds";
+
 /// An error response with an explanation.
 #[derive(Debug)]
 pub(crate) struct ErrorResponse {

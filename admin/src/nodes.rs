@@ -10,7 +10,7 @@ use chitchat::Stats;
 use serde_json::json;
 
 use crate::api;
-use crate::error_response::ErrorResponse;
+use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
 use crate::json_parts::{concat, respond};
 use crate::list::list;
 use crate::query::{KeyFilter, NodeFilter, Parameters};
@@ -25,9 +25,14 @@ pub(crate) async fn all(
     let filter = NodeFilter::take(&mut parameters, &view.access)?;
     let keys = KeyFilter::take(&mut parameters, &headers)?;
     parameters.end("status, where, prefix")?;
+
+    let caught_up = view.checkup.update_caught_up();
     let snapshot = view.node.snapshot();
     let (cluster_id, self_node_id) = (json!(snapshot.cluster_id()), json!(view.node.id().node_id));
-    let before = format!(r#"{{"cluster_id":{cluster_id},"self_node_id":{self_node_id},"nodes":"#);
+    let before = format!(
+        r#"{{"cluster_id":{cluster_id},"self_node_id":{self_node_id},"caught_up":{caught_up},"nodes":"#
+    );
+
     let transports = view.node.stats().transport.peer_transports;
     Ok(list(view, filter, (before, "}"), move |view, state| {
         let transport = transports.get(&*state.id().node_id).map(ToString::to_string);
@@ -48,12 +53,15 @@ pub(crate) async fn one(
     let transport = stats.transport.peer_transports.get(&*node_id).map(ToString::to_string);
     let mut transfers = stats.transfers.into_iter();
     let transfer = transfers.find(|transfer| transfer.owner == node_id).map(api::Transfer::from);
+
+    let caught_up = view.checkup.update_caught_up();
     let snapshot = view.node.snapshot();
     let state = snapshot.node(&node_id).ok_or_else(|| {
         ErrorResponse::not_found(match &transfer {
             Some(transfer) => {
                 format!("the state of {node_id:?} is still arriving: {transfer}; try again later")
             }
+            None if !caught_up => format!("there is no node {node_id:?} yet: {NOT_CAUGHT_UP}"),
             None => format!("there is no node {node_id:?}; check the name"),
         })
     })?;

@@ -214,7 +214,11 @@ fn seeds() {}
         ("status" = Option<Vec<StatusFilter>>, Query, description = "Only nodes with one of these statuses"),
         ("where" = Option<Vec<Condition>>, Query, description = "Only nodes that meet all of these"),
     ),
-    responses((status = 200, body = Vec<Targets>), (status = "4XX", body = Error))
+    responses(
+        (status = 200, body = Vec<Targets>),
+        (status = "4XX", body = Error),
+        (status = 503, description = "The node has not caught up with its cluster", body = Error),
+    )
 )]
 fn targets() {}
 

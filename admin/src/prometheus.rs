@@ -2,19 +2,26 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use chitchat::{NodeState, NodeStatus};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use tokio::time::timeout;
 
 use crate::api::{METRICS_IP, METRICS_PORT, Targets};
-use crate::error_response::ErrorResponse;
+use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
 use crate::json_parts::whole;
 use crate::list::list;
 use crate::query::{NodeFilter, Parameters};
 use crate::view::View;
+
+/// How long a request for targets waits for the node to catch up. One that is its own only seed
+/// needs a moment to detect that.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `GET /metrics`: the node's current metrics.
 ///
@@ -41,6 +48,13 @@ pub(crate) async fn targets(
         )
     })?;
     view.access.require(&port_key)?;
+
+    // Prometheus keeps its targets after an error, but drops those that a list omits.
+    let _ = timeout(CATCH_UP_TIMEOUT, view.checkup.caught_up()).await;
+    let caught_up = view.checkup.update_caught_up();
+    if !caught_up {
+        return Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, NOT_CAUGHT_UP));
+    }
 
     let cluster_id = view.node.snapshot().cluster_id().to_owned();
     let reads_ip = port_key == METRICS_PORT && view.access.shows(METRICS_IP);

@@ -35,8 +35,6 @@ const MAX_DELIVERY: Duration = Duration::from_secs(60);
 /// Time without events after which a blank line is sent. Clients rely on it to detect a dead
 /// connection, so it must not grow.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// How often a waiting client checks whether only states beyond the limits are missing.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a stream separates its events.
 struct Framing {
@@ -136,10 +134,8 @@ struct Watcher {
 
 impl Watcher {
     async fn run(&self) -> Result<(), Gone> {
-        while self.waits && !self.view.checkup.update_caught_up() {
-            if let Ok(Err(_)) = timeout(CHECK_INTERVAL, self.view.node.synced()).await {
-                return Err(Gone);
-            }
+        if self.waits {
+            self.view.checkup.caught_up().await.map_err(|_| Gone)?;
         }
 
         let mut changes = self.view.node.watcher();

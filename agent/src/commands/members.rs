@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, SystemTime};
 
 use chitchat::Stats;
-use chitchat_admin::api::{Health, Node, Nodes, Status};
+use chitchat_admin::api::{Health, Node, NodeCondition, Nodes, Status};
 use chitchat_admin::headers::MAX_VALUE_LEN;
 use clap::Args;
 use tokio::sync::Notify;
@@ -78,7 +78,17 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
         return follow(&client, &path).await;
     }
     let nodes: Nodes = client.get(&path).await?;
+    if let Some(note) = incompleteness(&client).await {
+        output::notice(&note);
+    }
     output::lines(&list(nodes, families(&client).await))
+}
+
+/// A note, if the list may lack nodes.
+async fn incompleteness(client: &Client) -> Option<&'static str> {
+    let condition: NodeCondition = client.get("/v1/condition").await.ok()?;
+    let note = "note: this node has not caught up with its cluster, so others may be missing";
+    (!condition.caught_up).then_some(note)
 }
 
 /// Over which families the node is reached, if it listens on both.
@@ -106,8 +116,9 @@ async fn follow(client: &Client, path: &str) -> Result<(), Failure> {
     let print = async {
         loop {
             let nodes: Nodes = client.get(path).await?;
-            let text = list(nodes, families(client).await).join("\n");
-            output::line(&format!("{CLEAR}{text}"))?;
+            let mut lines = list(nodes, families(client).await);
+            lines.extend(incompleteness(client).await.map(str::to_owned));
+            output::line(&format!("{CLEAR}{}", lines.join("\n")))?;
 
             sleep(PAUSE).await;
             // Update on a timeout too: the times have changed.

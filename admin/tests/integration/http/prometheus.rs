@@ -5,6 +5,7 @@ use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::Targets;
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::wait::soon;
+use serde_json::Value;
 
 use crate::http::common::{ask, cluster, error, get, spawn};
 
@@ -64,6 +65,29 @@ async fn members_with_a_metrics_port_are_targets_even_while_they_are_dead() {
         let (status, error) = error(app, "GET", &format!("/v1/targets?{query}")).await;
         assert!(status.is_client_error() && error.contains("port"), "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_view_is_not_served_as_the_whole_cluster() {
+    let network = MemoryNetwork::new(1);
+    let b = spawn(&network, "10.0.0.2", "b", &[]).await;
+    let app = router_with(b.clone(), Access::full());
+    let targets = "/v1/targets?port-key=metrics-port";
+    let caught_up = async || get::<Value>(&app, "/v1/nodes").await["caught_up"].as_bool();
+
+    assert_eq!(error(&app, "GET", targets).await.0, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(caught_up().await, Some(false));
+    let (status, missing) = error(&app, "GET", "/v1/nodes/a").await;
+    assert!(status == StatusCode::NOT_FOUND && missing.contains("not caught up"), "{missing}");
+
+    let a = spawn(&network, "10.0.0.1", "a", &[("metrics-port", "1")]).await;
+    soon("b has caught up", b.synced()).await.expect("it runs");
+    a.shutdown().await.expect("a stops");
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+
+    assert_eq!(get::<Vec<Targets>>(&app, targets).await.len(), 1);
+    assert_eq!(caught_up().await, Some(true));
+    assert!(error(&app, "GET", "/v1/nodes/c").await.1.contains("check the name"));
 }
 
 #[tokio::test(start_paused = true)]
