@@ -15,6 +15,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::error_response::ErrorResponse;
+use crate::keep_alive::Probe;
 use crate::watch::is_stream;
 
 /// Maximum number of connections that carry no stream.
@@ -46,7 +47,7 @@ impl Connections {
         F: Future<Output = ()> + Send + 'static,
     {
         self.make_room();
-        let slot = Arc::new(Slot { streams: Arc::clone(&self.streams), permit: Mutex::default() });
+        let slot = Arc::new(Slot { streams: Arc::clone(&self.streams), stream: Mutex::default() });
         let weak_slot = Arc::downgrade(&slot);
         self.by_age.push((self.tasks.spawn(connection(slot)), weak_slot));
     }
@@ -65,24 +66,43 @@ impl Connections {
 /// Records against which limit a connection counts.
 pub(crate) struct Slot {
     streams: Arc<StreamLimit>,
-    /// Held if the latest response is a stream.
-    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Set if the latest response is a stream.
+    stream: Mutex<Option<Stream>>,
+}
+
+struct Stream {
+    _permit: OwnedSemaphorePermit,
+    probe: Option<Probe>,
 }
 
 impl Slot {
     /// Returns the response, or a refusal if it is a stream beyond the limit.
     pub(crate) fn admit(&self, response: Response) -> Response {
-        let mut permit = lock(&self.permit);
-        *permit = None;
+        self.release();
         if !is_stream(&response) {
             return response;
         }
-        *permit = Arc::clone(&self.streams.permits).try_acquire_owned().ok();
-        if permit.is_some() { response } else { self.streams.refuse() }
+
+        let Ok(permit) = Arc::clone(&self.streams.permits).try_acquire_owned() else {
+            return self.streams.refuse();
+        };
+        let probe = response.extensions().get().cloned();
+        *lock(&self.stream) = Some(Stream { _permit: permit, probe });
+        response
     }
 
-    fn has_stream(&self) -> bool {
-        lock(&self.permit).is_some()
+    /// Records that the client has sent another request, so any stream is over.
+    pub(crate) fn release(&self) {
+        *lock(&self.stream) = None;
+    }
+
+    pub(crate) fn has_stream(&self) -> bool {
+        lock(&self.stream).is_some()
+    }
+
+    /// `None` for the streams of an application's own routes.
+    pub(crate) fn probe(&self) -> Option<Probe> {
+        lock(&self.stream).as_ref()?.probe.clone()
     }
 }
 
@@ -122,7 +142,7 @@ mod tests {
     #[test]
     fn a_connection_that_is_reused_after_a_stream_gives_up_its_place() {
         let streams = Connections::new().streams;
-        let slot = Slot { streams: Arc::clone(&streams), permit: Mutex::default() };
+        let slot = Slot { streams: Arc::clone(&streams), stream: Mutex::default() };
 
         slot.admit(([(CONTENT_TYPE, "text/event-stream")], "").into_response());
         assert_eq!(streams.permits.available_permits(), MAX_STREAMS - 1);

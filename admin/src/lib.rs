@@ -17,13 +17,16 @@ mod access;
 pub mod api;
 mod broadcasts;
 mod checkup;
+mod client_io;
 mod connections;
 mod control;
 mod duration;
 mod error_response;
+mod head_timer;
 #[doc(hidden)]
 pub mod headers;
 mod json_parts;
+mod keep_alive;
 mod key_store;
 mod keys;
 mod leases;

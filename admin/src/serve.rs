@@ -14,7 +14,7 @@ use axum::serve::Listener;
 use futures_util::TryFutureExt as _;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
@@ -23,11 +23,16 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use crate::access::OnUnixSocket;
+use crate::client_io::ClientIo;
 use crate::connections::Connections;
+use crate::head_timer::HeadTimer;
 use crate::write_timeout::WriteTimeout;
 
-/// Time limit for the head of a request, and for idle connections.
+/// Time limit for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit between two requests. A request fails if it is sent just as its connection is closed,
+/// so this exceeds the usual polling periods.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// A client that reads nothing for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of buffered bytes for a client that does not read, in addition to one response.
@@ -42,9 +47,13 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// - The head of a request must arrive within 10 seconds, a client must not stop reading for 30
 ///   seconds, and clients take turns.
+/// - A connection is closed if no further request begins within 75 seconds.
 /// - Up to 384 streams of events (`application/x-ndjson` or `text/event-stream`) are served at a
 ///   time. Further ones are refused with status 503, and a warning is logged.
 /// - If there are more than 256 other connections, the oldest of those is closed.
+///
+/// A client may close its sending side after a request. That looks the same as a disconnect, so
+/// neither cancels a handler, but both end a stream of the application's own routes.
 ///
 /// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
 ///
@@ -61,7 +70,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 /// ```
 pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Output = ()>) {
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_BUFFER_LEN);
+    http.half_close(true).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_BUFFER_LEN);
 
     // A client may send many requests at once. Before each, it waits for its turn, so that others,
     // such as health probes, do not have to wait for all of them.
@@ -84,14 +93,19 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
             let _ = set_tcp_options(stream);
         }
         let is_unix = is_unix_stream(&io);
-        let io = TokioIo::new(WriteTimeout::new(io, WRITE_TIMEOUT));
 
         let app = TowerToHyperService::new(app.clone());
         connections.add(|slot| {
+            let received = Arc::default();
+            http.timer(HeadTimer { received: Arc::clone(&received), idle_timeout: IDLE_TIMEOUT });
+            let io = ClientIo::new(io, received, Arc::clone(&slot));
+            let io = TokioIo::new(WriteTimeout::new(io, WRITE_TIMEOUT));
+
             let service = service_fn(move |mut request: Request<_>| {
                 if is_unix {
                     request.extensions_mut().insert(OnUnixSocket);
                 }
+                slot.release();
                 let slot = Arc::clone(&slot);
                 app.call(request).map_ok(move |response| slot.admit(response))
             });

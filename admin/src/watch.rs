@@ -9,6 +9,7 @@ use std::iter::{once, once_with};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
@@ -24,6 +25,7 @@ use tokio::time::timeout;
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
 use crate::json_parts::{Parts, concat, text, whole};
+use crate::keep_alive::{KeepAlive, Probe};
 use crate::monitor::{Position, Records};
 use crate::query::{KeyFilter, Parameters};
 use crate::view::{View, certificate, reason};
@@ -32,9 +34,6 @@ use crate::view::{View, certificate, reason};
 const QUEUE_LEN: usize = 16;
 /// Clients that take longer to read the first snapshot, or the changes between two, are disconnected.
 const MAX_DELIVERY: Duration = Duration::from_secs(60);
-/// Time without events after which a blank line is sent. Clients rely on it to detect a dead
-/// connection, so it must not grow.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// How a stream separates its events.
 struct Framing {
@@ -84,20 +83,25 @@ pub(crate) fn respond(
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let framing =
         if accept.contains(SERVER_SENT_EVENTS.content_type) { &SERVER_SENT_EVENTS } else { &LINES };
-    let frames = stream::unfold(events, move |mut events| async move {
-        let frame = match timeout(KEEP_ALIVE, events.next()).await {
-            Ok(event) => concat(vec![text(framing.before), event?, text(framing.after)]),
-            Err(_) => text(framing.keep_alive),
+
+    let probe = Probe::default();
+    let state = (events, KeepAlive::new(probe.clone()));
+    let frames = stream::unfold(state, move |(mut events, mut keep_alive)| async move {
+        let frame = tokio::select! {
+            biased;
+            event = events.next() => concat(vec![text(framing.before), event?, text(framing.after)]),
+            () = keep_alive.due() => text(framing.keep_alive),
         };
-        Some((frame, events))
+        Some((frame, (events, keep_alive)))
     });
+
     let headers = [
         (CONTENT_TYPE, framing.content_type),
         (CACHE_CONTROL, "no-cache"),
         // By default, nginx holds events back until they fill its buffer.
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
-    (headers, Body::from_stream(frames.flat_map(stream::iter))).into_response()
+    (headers, Extension(probe), Body::from_stream(frames.flat_map(stream::iter))).into_response()
 }
 
 /// Whether a response is a stream of events. An application's own routes can have those too.

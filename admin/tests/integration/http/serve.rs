@@ -6,13 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::{Body, Bytes};
 use axum::http::Uri;
+use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use axum::serve::ListenerExt as _;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::{control_router, router, serve, serve_on_own_thread};
+use chitchat_admin::{Access, control_router, router, router_with, serve, serve_on_own_thread};
 use chitchat_test_support::log::Log;
 use chitchat_test_support::wait::soon;
+use futures_util::stream;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpStream};
@@ -74,6 +77,96 @@ async fn an_endless_request_head_is_cut_off() {
         sleep(Duration::from_secs(1)).await;
         assert!(begin.elapsed() < Duration::from_secs(20), "it goes on for ever");
     }
+}
+
+/// Reads up to the end of `text`, which must arrive.
+async fn read_until(stream: &mut (impl AsyncReadExt + Unpin), text: &str) {
+    let mut received = Vec::new();
+    while !received.ends_with(text.as_bytes()) {
+        received.push(stream.read_u8().await.unwrap_or_else(|error| panic!("{text}: {error}")));
+    }
+}
+
+/// Reads until the server closes the connection, and returns how many seconds that took.
+async fn seconds_until_closed(mut stream: DuplexStream) -> f64 {
+    let begin = Instant::now();
+    stream.read_to_end(&mut Vec::new()).await.expect("the end");
+    begin.elapsed().as_secs_f64().round()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_may_be_idle_for_longer_than_a_head_may_take() {
+    let (caller, door) = Caller::new();
+    let app = Router::new().fallback(async |_body: String| "hello");
+    tokio::spawn(serve(door, app, pending()));
+    let poll_every_minute = async || {
+        let mut stream = caller.connect().await;
+        for pause in [0, 60, 60] {
+            sleep(Duration::from_secs(pause)).await;
+            for part in ["PUT / HTTP/1.1\r\n", "content-length: 1\r\n\r\n", "x"] {
+                sleep(Duration::from_secs(4)).await;
+                stream.write_all(part.as_bytes()).await.expect("the connection is open");
+            }
+            read_until(&mut stream, "hello").await;
+        }
+        stream
+    };
+
+    assert_eq!(seconds_until_closed(poll_every_minute().await).await, 75.0);
+
+    let mut slow = poll_every_minute().await;
+    for (pause, part) in [(30, "GET /"), (6, " HTTP")] {
+        sleep(Duration::from_secs(pause)).await;
+        slow.write_all(part.as_bytes()).await.expect("the connection is open");
+    }
+    assert_eq!(seconds_until_closed(slow).await, 4.0);
+
+    assert_eq!(seconds_until_closed(caller.connect().await).await, 10.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_closes_its_sending_side_is_answered() {
+    let [a, _b] = cluster().await;
+    let (caller, door) = Caller::new();
+    let app = router_with(a.clone(), Access::full()).merge(control_router(a.clone()));
+    tokio::spawn(serve(door, app, pending()));
+    let send = async |request: &str| {
+        let mut stream = caller.connect().await;
+        stream.write_all(request.as_bytes()).await.expect("the request is taken");
+        stream.shutdown().await.expect("closed");
+        stream
+    };
+
+    let mut write = send("PUT /v1/keys/k HTTP/1.1\r\ncontent-length: 1\r\n\r\nx").await;
+    read_until(&mut write, "200 OK").await;
+    assert_eq!(seconds_until_closed(write).await, 0.0);
+
+    let truncated = send("PUT /v1/keys/k HTTP/1.1\r\ncontent-length: 2\r\n\r\ny").await;
+    assert_eq!(seconds_until_closed(truncated).await, 0.0);
+    assert_eq!(a.get("k").as_deref(), Some("x"));
+
+    let mut watch = send("GET /v1/watch HTTP/1.1\r\n\r\n").await;
+    read_until(&mut watch, "snapshot_end").await;
+    sleep(Duration::from_secs(100)).await;
+    a.set("later", "1").expect("a write");
+    read_until(&mut watch, "later").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_stream_of_the_application_is_released() {
+    let (caller, door) = Caller::new();
+    let (events, received) = mpsc::channel::<std::io::Result<Bytes>>(1);
+    let received = Arc::new(Mutex::new(Some(received)));
+    let respond = move || {
+        let mut received = received.lock().expect("no panic").take().expect("one request");
+        let body = Body::from_stream(stream::poll_fn(move |cx| received.poll_recv(cx)));
+        async { ([(CONTENT_TYPE, "text/event-stream")], body) }
+    };
+    tokio::spawn(serve(door, Router::new().fallback(respond), pending()));
+
+    drop(caller.watch("text/event-stream").await.expect("a stream"));
+
+    soon("the stream is dropped", events.closed()).await;
 }
 
 #[tokio::test(start_paused = true)]
