@@ -3,6 +3,7 @@
 // Shared modules also have items for the commands that need Unix.
 #![cfg_attr(not(unix), allow(dead_code))]
 
+mod arguments;
 mod demo;
 mod exit;
 mod output;
@@ -86,9 +87,17 @@ fn is_help(error: &clap::Error) -> bool {
     !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
 }
 
+fn parse() -> Result<Cli, clap::Error> {
+    let command = arguments::with_negative_numbers(Cli::command());
+    let mut command = platform::with_effective_variables(command);
+    let matches = command.try_get_matches_from_mut(std::env::args_os())?;
+
+    arguments::warn_about_months(&command, &matches);
+    Cli::from_arg_matches(&matches)
+}
+
 fn main() -> ExitCode {
-    let matches = platform::with_effective_variables(Cli::command()).try_get_matches();
-    let ended = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let ended = match parse() {
         Ok(cli) => run(cli.command),
         Err(error) if is_help(&error) => error.exit(),
         Err(error) => Err(error.into()),

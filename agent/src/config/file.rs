@@ -140,6 +140,9 @@ impl<'a> File<'a> {
                         return Err(unknown(name, origin));
                     };
                     values.settings.insert(setting.name, self.given(setting, value)?);
+                    if setting.takes == Takes::Many && !value.get_ref().is_array() {
+                        values.without_array.insert(setting.name);
+                    }
                 }
             }
         }

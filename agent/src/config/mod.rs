@@ -144,11 +144,16 @@ impl Config {
 
         let mut values = defaults().overlaid_with(in_file).overlaid_with(flags.0.clone());
         tls::hide_misplaced(&mut values);
+        let printed_lists = tidy::printed_lists(&values);
         tidy::normalise(&mut values);
 
-        let warnings = [environment::warnings(), tidy::warnings(&values)].concat();
-        match Config::check(values) {
-            Ok(config) => Ok(Config { warnings: [warnings, config.warnings].concat(), ..config }),
+        let mut warnings = [environment::warnings(), tidy::warnings(&values)].concat();
+        match Config::check(values).map_err(|error| tidy::blame_list(error, &printed_lists)) {
+            Ok(config) => {
+                warnings
+                    .extend(printed_lists.iter().map(|list| tidy::list_error(list).to_string()));
+                Ok(Config { warnings: [warnings, config.warnings].concat(), ..config })
+            }
             Err(error) if warnings.is_empty() => Err(error),
             Err(error) => Err(ConfigError::WithWarnings { error: Box::new(error), warnings }),
         }

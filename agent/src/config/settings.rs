@@ -1,6 +1,6 @@
 //! A table of all settings, with their names in the file, the environment and the command line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -376,6 +376,8 @@ pub(crate) struct Given {
 pub(crate) struct Values {
     /// By the name of the setting. An empty list means that the setting is cleared.
     pub(crate) settings: BTreeMap<&'static str, Vec<Given>>,
+    /// The lists that the file gives as a single value instead of an array.
+    pub(crate) without_array: BTreeSet<&'static str>,
     /// The node's own key-values.
     pub(crate) keys: BTreeMap<String, Given>,
 }
@@ -384,6 +386,7 @@ impl Values {
     /// Overrides these values with those of `later`.
     pub(crate) fn overlaid_with(mut self, later: Values) -> Values {
         self.settings.extend(later.settings);
+        self.without_array.extend(later.without_array);
         self.keys.extend(later.keys);
         self
     }

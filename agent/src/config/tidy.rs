@@ -3,8 +3,10 @@
 //! What has only one meaning is put into its clean form. What is valid but probably not meant stays
 //! as it is and gets a warning, because a running cluster may depend on it.
 
+use super::error::ConfigError;
 use super::parse::{own_with_port, seed, split_addresses, with_port};
 use super::settings::{Given, Origin, SETTINGS, Setting, Takes, Values};
+use crate::arguments::{MONTHS, has_months};
 
 /// Splits lists, and adds default ports.
 pub(super) fn normalise(values: &mut Values) {
@@ -34,21 +36,65 @@ fn items(setting: &Setting, Given { text, origin }: &Given) -> Vec<String> {
 /// The items of a list in a flag or a variable: with commas between them, or as a JSON array, which
 /// is how templates print a list. Those in Python use single quotes.
 pub(super) fn split_list(text: &str) -> Vec<String> {
-    let array = serde_json::from_str(text);
-    array.or_else(|_| serde_json::from_str(&text.replace('\'', "\""))).unwrap_or_else(|_| {
+    json_array(text).unwrap_or_else(|| {
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     })
+}
+
+fn json_array(text: &str) -> Option<Vec<String>> {
+    serde_json::from_str(text).or_else(|_| serde_json::from_str(&text.replace('\'', "\""))).ok()
+}
+
+/// The lists that are in brackets without being arrays, such as `[a b]` from Helm. Call this before
+/// [`normalise`] takes them apart.
+pub(super) fn printed_lists(values: &Values) -> Vec<Given> {
+    let lists = SETTINGS.iter().filter(|setting| setting.takes == Takes::Many);
+    let given = lists.flat_map(|setting| values.given(setting.name));
+    given.filter(|given| is_printed_list(given)).cloned().collect()
+}
+
+fn is_printed_list(Given { text, origin }: &Given) -> bool {
+    let Some(inner) = text.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
+        return false;
+    };
+
+    let first = inner.split(']').next().unwrap_or_default();
+    let is_ipv6 = first.matches(':').count() > 1 && !first.contains(['[', ' ', ',', '"', '\'']);
+    let is_array = !matches!(origin, Origin::File { .. }) && json_array(text).is_some();
+    !is_ipv6 && !is_array
+}
+
+/// Replaces an error about a fragment of one of the [`printed_lists`].
+pub(super) fn blame_list(error: ConfigError, lists: &[Given]) -> ConfigError {
+    let ConfigError::BadValue { origin, .. } = &error else { return error };
+    lists.iter().find(|list| list.origin == *origin).map_or(error, list_error)
+}
+
+pub(super) fn list_error(Given { text, origin }: &Given) -> ConfigError {
+    let remedy = match origin {
+        Origin::File { .. } => WRITE_ARRAY,
+        _ => "separate the items with commas and omit the brackets, or write a JSON array",
+    };
+    let reason = format!("{text:?} is not a valid list; {remedy}");
+    ConfigError::BadValue { origin: origin.clone(), reason }
 }
 
 pub(super) fn warnings(values: &Values) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, list) in &values.settings {
         for Given { text, origin } in list {
-            let doubt = doubt_about(name, text);
-            warnings.extend(doubt.map(|doubt| format!("{origin}: {text:?} {doubt}")));
+            let lacks_array =
+                values.without_array.contains(name) && matches!(origin, Origin::File { .. });
+            let has_separator = text.contains(',') || (*name == "admin.show" && text.contains(' '));
+            if lacks_array && has_separator {
+                warnings.push(format!("{origin}: {text:?} is a single item; {WRITE_ARRAY}"));
+            } else if let Some(doubt) = doubt_about(name, text) {
+                warnings.push(format!("{origin}: {text:?} {doubt}"));
+            }
         }
     }
-    for (key, Given { origin, .. }) in &values.keys {
+
+    for (key, Given { text, origin }) in &values.keys {
         let is_setting = SETTINGS.iter().any(|setting| setting.name == key);
         if is_setting && !values.is_set(key) && matches!(origin, Origin::File { .. }) {
             warnings.push(format!(
@@ -57,12 +103,18 @@ pub(super) fn warnings(values: &Values) -> Vec<String> {
             ));
         } else if has_invisible_parts(key) {
             warnings.push(format!("{origin}: the key {key:?} {INVISIBLE}"));
+        } else if let Some(doubt) = doubt_about_pair(key, text, origin) {
+            // Values may be confidential, so they stay out of the log.
+            warnings.push(format!("{origin}: the key {key:?} or its value {doubt}"));
         }
     }
     warnings
 }
 
 const INVISIBLE: &str = "has spaces or invisible characters, which count; remove them";
+const UNEXPANDED: &str = "has a variable that nothing has expanded; write its value";
+const QUOTED: &str = "includes its quotes; remove them";
+const WRITE_ARRAY: &str = r#"write an array, such as ["a", "b"]"#;
 
 fn has_invisible_parts(text: &str) -> bool {
     text != text.trim()
@@ -76,13 +128,33 @@ fn has_variable(text: &str) -> bool {
     text.contains("{{") || text.split('$').skip(1).any(|rest| rest.starts_with(begins_name))
 }
 
+fn is_quoted(text: &str) -> bool {
+    ['"', '\''].iter().any(|quote| text.starts_with(*quote) && text.ends_with(*quote))
+}
+
+fn doubt_about_pair(key: &str, value: &str, origin: &Origin) -> Option<&'static str> {
+    let is_pair = |word: &str| word.split_once('=').is_some_and(|(key, _)| !key.is_empty());
+    let has_more_pairs = value.split(char::is_whitespace).skip(1).any(is_pair);
+    Some(match origin {
+        _ if has_variable(key) => UNEXPANDED,
+        // Values can be any text, so there has to be a way to set them without a warning.
+        Origin::File { .. } => return None,
+        _ if has_variable(value) => UNEXPANDED,
+        _ if key.starts_with(['"', '\'']) || is_quoted(value) => QUOTED,
+        _ if has_more_pairs || key.starts_with('[') => {
+            "looks like a list of pairs; separate them with commas in CHITCHAT_KEYS, or repeat --key"
+        }
+        _ => return None,
+    })
+}
+
 fn doubt_about(setting: &str, text: &str) -> Option<&'static str> {
-    let is_quoted =
-        ['"', '\''].iter().any(|quote| text.starts_with(*quote) && text.ends_with(*quote));
+    let is_duration = SETTINGS.iter().any(|it| it.name == setting && it.value == "TIME");
     let has_star = text.trim_start_matches("*.").contains('*');
     Some(match setting {
-        _ if has_variable(text) => "has a variable that nothing has expanded; write its value",
-        _ if is_quoted => "includes its quotes; remove them",
+        _ if has_variable(text) => UNEXPANDED,
+        _ if is_quoted(text) => QUOTED,
+        _ if is_duration && has_months(text) => MONTHS,
         // The error about an invalid seed already says what to write.
         "seeds" if seed(text).is_err() => return None,
         "seeds" if text.contains(['"', '\'', ';', '/']) => "is no host name; write HOST:PORT",

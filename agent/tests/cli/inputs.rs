@@ -54,6 +54,11 @@ fn ordinary_forms_mean_the_same_as_clean_ones() {
         ("CHITCHAT_KEYS=role=a, zone=b ,", "keys.zone", &["b"]),
         ("--key=zone= a, b", "keys.zone", &[" a, b"]),
         ("CHITCHAT_CLUSTER= ", "cluster", &["c"]),
+        ("--seeds=[::1] [::2]", "seeds", &["[::1]:7280", "[::2]:7280"]),
+        ("admin.show = 'role'", "admin.show", &["role"]),
+        ("CHITCHAT_KEYS=url=/?a=b&c=d,note=5 $ or x = y", "keys.note", &["5 $ or x = y"]),
+        ("keys.run = '\"$HOME\" a=b'", "keys.run", &["\"$HOME\" a=b"]),
+        ("--dead-node-grace-period=1month 30m", "dead_node_grace_period", &["1month 30m"]),
     ] {
         let ended = check(input);
         assert_eq!(ended.err, "", "{input}");
@@ -94,6 +99,20 @@ fn doubtful_forms_are_valid_and_get_a_warning() {
         ("--admin-show=*", "pattern"),
         ("--admin-http-hosts=http://a.test", "scheme"),
         ("--keep-alive=20s", "udp"),
+        ("CHITCHAT_KEYS=\"role=private,zone=a\"", "quotes"),
+        ("CHITCHAT_KEYS=role='private'", "quotes"),
+        ("CHITCHAT_KEYS=role=private zone=a", "commas"),
+        ("CHITCHAT_KEYS=role=private\nzone=a", "commas"),
+        ("CHITCHAT_KEYS=[role=private]", "commas"),
+        ("CHITCHAT_KEYS=role=private-$(NAME)", "variable"),
+        ("--key=${NAME}=private", "variable"),
+        ("admin.show = 'role, zone'", "array"),
+        ("admin.show = 'role zone'", "array"),
+        ("tls.crls = 'a.pem,b.pem'", "array"),
+        ("CHITCHAT_ADMIN_SHOW=[role zone]", "commas"),
+        ("CHITCHAT_ADMIN_HTTP_HOSTS=[a.test b.test]", "commas"),
+        ("CHITCHAT_DEAD_NODE_GRACE_PERIOD=30M", "months"),
+        ("dead_node_grace_period = '1h 30 M'", "months"),
     ] {
         let Ended { code, err, .. } = check(input);
         assert!(
@@ -104,6 +123,52 @@ fn doubtful_forms_are_valid_and_get_a_warning() {
     let mut agent = Agent::start("a", &["--admin-show=*", "--key=role=x"]);
     agent.process.log_line("--admin-show");
     agent.run_over_http(&["get", "role"]).failure(1);
+}
+
+#[test]
+fn a_list_as_helm_prints_it_is_not_mistaken_for_an_ipv6_address() {
+    for input in [
+        "CHITCHAT_SEEDS=[seed-0 seed-1]",
+        "CHITCHAT_SEEDS=[seed-0]",
+        "--seeds=[a:1, b:2]",
+        "--seeds=[[::1]:1 [::2]:2]",
+        "--listen=[0.0.0.0 ::]",
+        "--advertise=[192.0.2.1:7280]",
+    ] {
+        let error = check(input).failure(2);
+        assert!(error.contains("commas") && error.contains("JSON"), "{input}: {error}");
+        assert!(!error.contains("IPv6"), "{input}: {error}");
+    }
+
+    assert!(check("seeds = '[a b]'").failure(2).contains("array"));
+    assert!(!check("--seeds=[2001:db8::x]").failure(2).contains("JSON"));
+}
+
+#[test]
+fn a_flag_with_a_capital_m_gets_one_warning_about_months() {
+    let agent = Agent::start("a", &[]);
+    let ended = agent.run(&["set", "k", "30M", "--ttl", "1M"]);
+    assert_eq!((ended.code, ended.err.matches("--ttl").count()), (Some(0), 1), "{ended:?}");
+    assert_eq!(agent.run(&["set", "k", "30M", "--ttl", "1m"]).err, "");
+
+    assert_eq!(check("--dead-node-grace-period=30M").err.lines().count(), 1);
+}
+
+#[test]
+fn negative_numbers_are_values() {
+    let agent = Agent::start("a", &[]);
+
+    agent.run(&["set", "temperature", "-1.5"]).success();
+    agent.run(&["set", "-1", "-2", "--delete", "-3"]).success();
+    assert_eq!(agent.keys_of("a"), json!({"temperature": "-1.5", "-1": "-2"}));
+    assert_eq!(agent.run(&["get", "-1"]).success(), "-2\n");
+    agent.run(&["delete", "-1"]).success();
+    agent.run(&["broadcast", "offset", "-7"]).success();
+    let mut hold = chitchat(["hold", "priority", "-1", "--socket"]);
+    run(hold.arg(agent.socket()).args(["--", "true"])).success();
+
+    agent.run(&["set", "temperature", "--jsno"]).failure(2);
+    agent.run(&["set", "temperature", "-j"]).failure(2);
 }
 
 #[test]
