@@ -66,8 +66,8 @@ pub(crate) struct Driver {
     send_failures: FailureLog,
     /// Accumulates invalid messages for a periodic summary in the log.
     rejections: FailureLog,
-    /// The rejection counters at the last check.
-    rejected: Counters,
+    /// The rejections that need no log line, because they are recorded already or were expected.
+    accounted_for: Counters,
     started_at: Instant,
     #[cfg(feature = "metrics")]
     meter: crate::metrics::Meter,
@@ -123,7 +123,7 @@ impl Driver {
             is_replying: false,
             send_failures: FailureLog::default(),
             rejections: FailureLog::default(),
-            rejected: Counters::default(),
+            accounted_for: Counters::default(),
             started_at: Instant::now(),
             wall_clock_due: has_wall_clock.then_some(Timestamp::ZERO),
         }
@@ -372,16 +372,17 @@ impl Driver {
     /// Writes the summaries of rejected and unsent messages, if they are due.
     fn log_failures(&mut self, rejected: Counters) {
         let now = Instant::now();
-        let mut previous = std::mem::replace(&mut self.rejected, rejected);
-        if now < self.started_at + INHERITED_REPLY_TIME {
-            previous.rejected_unsolicited = rejected.rejected_unsolicited;
+        let expects_inherited_replies = now < self.started_at + INHERITED_REPLY_TIME;
+        if expects_inherited_replies {
+            self.accounted_for.rejected_unsolicited = rejected.rejected_unsolicited;
         }
 
-        for ((kind, count), (_, before)) in
-            rejected.suspicious().into_iter().zip(previous.suspicious())
+        for ((kind, total), (_, accounted_for)) in
+            rejected.suspicious().into_iter().zip(self.accounted_for.suspicious())
         {
-            self.rejections.record_many(kind, count - before);
+            self.rejections.record_many(kind, total - accounted_for);
         }
+        self.accounted_for = rejected;
 
         if let Some(messages) = self.rejections.due(now) {
             tracing::warn!(%messages, "invalid messages rejected");
