@@ -550,8 +550,9 @@ impl ChitchatHandle {
     /// Subscribes to changes of the keys that start with `prefix`, on all nodes.
     ///
     /// This includes the node's own keys. Only future changes are reported, unless you call
-    /// [`with_existing`](PrefixSubscription::with_existing). See [`PrefixSubscription`] for how
-    /// joining and dead nodes affect it.
+    /// [`with_existing`](PrefixSubscription::with_existing). A slow reader may get outdated values
+    /// before the latest ones. See [`PrefixSubscription`] for that, and for how joining and dead
+    /// nodes affect it.
     ///
     /// ```
     /// use chitchat::KeyEvent;

@@ -160,6 +160,7 @@
 //!
 //! # Limitations
 //!
+//! - This library has not been used in production, and has not had an external security audit.
 //! - State is eventually consistent, and there is no consensus. During a network partition, both
 //!   sides keep accepting writes.
 //! - This is not a database. Every node keeps the whole state in memory, and a node's keys

@@ -55,8 +55,11 @@ pub enum KeyEvent {
 ///   live nodes, use [`watch_prefix`](crate::ChitchatHandle::watch_prefix).
 ///
 /// Starting from [`with_existing`](Self::with_existing), the changes always lead to the current
-/// snapshot. A slow reader misses no key, but sees only the last of several writes to it. Changes
-/// of one node's keys come in the order of its writes.
+/// snapshot. Changes of one node's keys come in the order of its writes.
+///
+/// A slow reader may skip values, and **may get outdated ones**: a subscription returns all changes
+/// up to one snapshot before it moves on to the latest. If you need the current value of a key,
+/// read it from a [snapshot](crate::ChitchatHandle::snapshot).
 ///
 /// It is also a [`Stream`], which ends when the node stops. A subscription does not keep its node
 /// running. If you do not read it, it keeps an old snapshot in memory.
