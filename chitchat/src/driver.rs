@@ -33,6 +33,7 @@ use crate::logging;
 use crate::readers::stream::OperatorNotice;
 use crate::seeds::Resolver;
 use crate::shared::{Core, Progress, Publication, Shared};
+use crate::stealable::stealable;
 
 /// Waiting messages are handled in batches, and their effects are published once per batch. A batch
 /// ends after this many messages or after [`BATCH_TIME`], so that a busy node still runs its rounds
@@ -106,7 +107,7 @@ impl Driver {
     ) -> Self {
         let resolver = Resolver::new(Arc::clone(&shared), seeds, seeds_interval);
         let mut tasks = JoinSet::new();
-        tasks.spawn(resolver.run().instrument(shared.span.clone()));
+        tasks.spawn(stealable(resolver.run()).instrument(shared.span.clone()));
         if sender.uses_host_network() {
             tasks.spawn(crate::host::follow(Arc::clone(&shared)));
         }
@@ -200,7 +201,7 @@ impl Driver {
 
         let woken = tokio::select! {
             biased;
-            () = self.shared.wake.notified() => Woken::TimerOrWake,
+            () = stealable(self.shared.wake.notified()) => Woken::TimerOrWake,
             (receiver, inbound) = &mut self.receiving => Woken::Inbound(receiver, inbound),
             () = tokio::task::yield_now(), if self.is_replying => Woken::TimerOrWake,
             () = sleep_until(self.shared.clock.instant(due)) => Woken::TimerOrWake,

@@ -252,6 +252,7 @@ mod seeds;
 mod shared;
 mod spawn;
 mod stats;
+mod stealable;
 mod synced;
 mod taken_address;
 #[cfg(feature = "testing")]

@@ -16,6 +16,7 @@ use crate::error::{CloseReason, ConfigError, SpawnError};
 use crate::handle::ChitchatHandle;
 use crate::link::{Receiver, Sender};
 use crate::shared::Shared;
+use crate::stealable::{stealable, vacate_lifo_slot};
 use crate::value_limit::value_limit_warning;
 
 /// Starts a node on the given transport, and returns a handle to it.
@@ -52,6 +53,7 @@ pub async fn spawn<T: Transport>(
 ) -> Result<ChitchatHandle, SpawnError> {
     let (handle, task) = prepare(config, transport).await?;
     tokio::spawn(task);
+    vacate_lifo_slot();
     Ok(handle)
 }
 
@@ -174,7 +176,7 @@ impl Drop for CloseOnDrop {
 ///
 /// When the driver stops or either of them panics, this closes the node with that reason.
 async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
-    let broadcasts = crate::broadcast::run(Arc::clone(&close_on_drop.0));
+    let broadcasts = stealable(crate::broadcast::run(Arc::clone(&close_on_drop.0)));
     let driver = Box::pin(async {
         tokio::select! {
             biased;

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
+use crate::stealable::{stealable, vacate_lifo_slot};
 use crate::task::{ViewUpdater, Writer, keep_resolving, resolve};
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};
@@ -47,16 +48,17 @@ pub async fn spawn_chitchat(
     updater.update().await;
 
     let mut tasks = JoinSet::new();
-    tasks.spawn(updater.run());
+    tasks.spawn(stealable(updater.run()));
     tasks.spawn(async move { keep_resolving(&seeds, seed_addrs).await });
 
     let (commands, received) = mpsc::unbounded_channel();
     let (end, ended) = watch::channel(None);
     tokio::spawn(async move {
-        let outcome = supervise(&nodes, received, tasks).await;
+        let outcome = stealable(supervise(&nodes, received, tasks)).await;
         nodes.stop().await;
         end.send_replace(Some(outcome.map_err(|error| format!("{error:#}"))));
     });
+    vacate_lifo_slot();
     Ok(ChitchatHandle { id, view, writer, commands, ended })
 }
 

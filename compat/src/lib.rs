@@ -20,6 +20,7 @@ mod id;
 mod listeners;
 mod message;
 mod state;
+mod stealable;
 mod task;
 pub mod transport;
 mod value;

@@ -13,7 +13,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::Chitchat;
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
+use crate::stealable::runtime_with_several_workers;
 
+/// The pause after applying writes, if this task can run alongside the program. Without it, a
+/// program that writes in a loop would pass the lock to another thread and back for every write.
+const WRITE_PAUSE: Duration = Duration::from_millis(2);
 /// The shortest pause after an update of the view. Changes within it share the next update.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// The pause after an update is this many times as long as the update took, up to a gossip
@@ -37,12 +41,17 @@ impl Writer {
     }
 
     async fn run(self, view: &Mutex<Chitchat>, on_write: &Notify, changed: &Notify) -> Infallible {
+        let runs_alongside_program = runtime_with_several_workers().is_some();
         loop {
             on_write.notified().await;
             self.flush(&*view.lock().await);
             // Update the view even if the node has rejected all writes: the update removes rejected
             // writes from the view.
             changed.notify_one();
+
+            if runs_alongside_program {
+                sleep(WRITE_PAUSE).await;
+            }
         }
     }
 }

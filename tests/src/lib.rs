@@ -2,6 +2,8 @@
 
 pub mod net;
 
+#[cfg(test)]
+mod copies;
 #[cfg(any(test, doctest))]
 mod documents;
 #[cfg(test)]

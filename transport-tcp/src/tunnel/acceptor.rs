@@ -77,6 +77,10 @@ impl Acceptor {
 
         let client = WaitingClient::new(&hub, stream);
         hub.welcome(addr, place, client.greet(addr));
+
+        // Tokio has reserved the handshake for the caller's worker, which may block. Spawning
+        // another task moves it to a queue from which other workers can steal it.
+        hub.spawn(async {});
         Ok(())
     }
 }
