@@ -21,7 +21,7 @@ use chitchat_transport::{
 };
 use health::Health;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::config::MAX_DATAGRAM;
 use crate::mtu::{self, Probe};
@@ -33,6 +33,9 @@ use crate::socket::{Arrival, Datagrams, OpenSocket};
 /// Datagrams to handle in one direction before switching, so that neither starves the other. The
 /// task yields after each full batch, so much smaller ones would spend more time in the scheduler.
 const BATCH_LEN: usize = 64;
+/// A task that yields is resumed by the same worker. If the application blocks that worker, this
+/// timer resumes it on another.
+const MAX_YIELD: Duration = Duration::from_millis(100);
 /// A datagram is dropped after this many failures of the host or the socket. With the pauses in
 /// between, that outlasts a shortage of a few milliseconds. Many more would let one datagram hold
 /// up the whole queue.
@@ -157,7 +160,7 @@ impl<O: OpenSocket> Endpoint<O> {
             }
 
             if read == BatchOutcome::More || written == BatchOutcome::More {
-                tokio::task::yield_now().await;
+                let _ = timeout(MAX_YIELD, tokio::task::yield_now()).await;
                 continue;
             }
 
