@@ -199,7 +199,8 @@
 //!
 //! A node needs a tokio runtime with the time driver enabled, and the I/O driver if its transport
 //! uses I/O. It runs on the runtime from which you call [`spawn`], and stops when that runtime
-//! shuts down.
+//! shuts down. On runtimes with several workers, all nodes of a process share one more thread,
+//! which wakes a node if a [blocked worker](guide#share-a-runtime) has stalled it.
 //!
 //! # Logging
 //!
@@ -258,6 +259,7 @@ mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod value_limit;
+mod watchdog;
 
 /// QUIC with a fallback to TLS over TCP.
 #[cfg(feature = "auto")]

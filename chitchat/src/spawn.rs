@@ -52,7 +52,7 @@ pub async fn spawn<T: Transport>(
     transport: T,
 ) -> Result<ChitchatHandle, SpawnError> {
     let (handle, task) = prepare(config, transport).await?;
-    tokio::spawn(task);
+    tokio::spawn(crate::watchdog::watch(task, handle.gossip_interval()));
     vacate_lifo_slot();
     Ok(handle)
 }

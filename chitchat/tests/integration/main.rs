@@ -22,6 +22,7 @@ mod streams;
 #[cfg(feature = "testing")]
 #[cfg(feature = "testing")]
 mod testing;
+mod threads;
 #[cfg(feature = "udp")]
 mod udp;
 mod unreachable;

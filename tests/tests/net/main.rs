@@ -5,6 +5,7 @@
 //! wait for them in the end.
 
 mod awkward_paths;
+mod blocked_workers;
 mod broken_tcp;
 mod certificate_rotation;
 mod dual_stack;

@@ -1,0 +1,115 @@
+//! Wakes a node whose task is overdue because one worker of its runtime is blocked.
+//!
+//! An application task that blocks can stall a node in two ways, although other workers are idle:
+//!
+//! - Its worker was the one that polled timers and sockets, and the others stay parked
+//!   (<https://github.com/tokio-rs/tokio/issues/4730>).
+//! - The node's task has just yielded on that worker, which resumes it only after other tasks.
+//!
+//! A wake from outside the runtime unparks a worker, which runs the node and then takes over the
+//! polling. It has no effect if all workers are blocked, so peers still detect a hung application.
+
+use std::future::poll_fn;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Poll, Waker};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::spawn::Task;
+use crate::stealable::runtime_with_several_workers;
+
+/// A node is overdue if its task has not run for this many gossip intervals. It normally runs in
+/// each, and peers tolerate about six. A lower value would wake the thread more often when idle.
+const OVERDUE_AFTER_INTERVALS: u32 = 2;
+
+static REGISTRY: Mutex<Registry> = Mutex::new(Registry { tasks: Vec::new(), has_thread: false });
+static TASK_ADDED: Condvar = Condvar::new();
+
+struct Registry {
+    /// Weak, because a waker keeps parts of its runtime alive.
+    tasks: Vec<Weak<Watched>>,
+    /// The thread never exits. It waits without a timeout while there are no tasks.
+    has_thread: bool,
+}
+
+/// A node's task, as the thread sees it.
+struct Watched {
+    waker: Waker,
+    timeout: Duration,
+    deadline: Mutex<Instant>,
+}
+
+impl Watched {
+    fn extend_deadline(&self) {
+        *lock(&self.deadline) = Instant::now() + self.timeout;
+    }
+
+    /// Wakes the task if it is overdue, and returns when to check again.
+    fn check(&self, now: Instant) -> Instant {
+        let deadline = *lock(&self.deadline);
+        if now < deadline {
+            return deadline;
+        }
+
+        self.waker.wake_by_ref();
+        now + self.timeout
+    }
+}
+
+/// Runs a node's task, which the watchdog wakes whenever it is overdue.
+pub(crate) async fn watch(mut task: Task, gossip_interval: Duration) {
+    if runtime_with_several_workers().is_none() {
+        return task.await;
+    }
+
+    let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    let timeout = gossip_interval * OVERDUE_AFTER_INTERVALS;
+    let deadline = Mutex::new(Instant::now() + timeout);
+    let watched = Arc::new(Watched { waker, timeout, deadline });
+    if let Err(error) = register(&watched) {
+        // The node works without the thread, and the next one to start tries again.
+        tracing::debug!(%error, "cannot start the watchdog thread");
+    }
+
+    poll_fn(|cx| {
+        watched.extend_deadline();
+        task.as_mut().poll(cx)
+    })
+    .await;
+}
+
+/// Adds a task, and starts the thread if there is none yet.
+fn register(watched: &Arc<Watched>) -> std::io::Result<()> {
+    let mut registry = lock(&REGISTRY);
+    registry.tasks.retain(|task| task.strong_count() > 0);
+    registry.tasks.push(Arc::downgrade(watched));
+    TASK_ADDED.notify_one();
+
+    if !registry.has_thread {
+        thread::Builder::new().name("chitchat-watch".into()).spawn(keep_checking)?;
+        registry.has_thread = true;
+    }
+    Ok(())
+}
+
+fn keep_checking() {
+    let mut registry = lock(&REGISTRY);
+    loop {
+        let now = Instant::now();
+        let running = registry.tasks.iter().filter_map(Weak::upgrade);
+        let next_check = running.map(|task| task.check(now)).min();
+
+        registry = match next_check {
+            Some(at) => {
+                let waited = TASK_ADDED.wait_timeout(registry, at - now);
+                waited.unwrap_or_else(PoisonError::into_inner).0
+            }
+            None => TASK_ADDED.wait(registry).unwrap_or_else(PoisonError::into_inner),
+        };
+    }
+}
+
+/// Ignores poisoning, because the data is valid at every step.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
