@@ -151,6 +151,7 @@ impl Driver {
             self.settle()?;
             self.reap_tasks();
             if let Some(reason) = self.shared.stop_requested() {
+                self.push_last_writes()?;
                 return Ok(reason);
             }
 
@@ -177,6 +178,20 @@ impl Driver {
             // With a paused clock, `worked` stays zero. tokio's budget still forces a yield.
             tokio::task::consume_budget().await;
         }
+    }
+
+    /// Sends the writes that are waiting for their push, which would otherwise be lost.
+    fn push_last_writes(&mut self) -> Result<(), CloseReason> {
+        let transmits = {
+            let mut core = self.shared.core()?;
+            core.node.handle_timeout(Timestamp::MAX);
+            take_transmits(&mut core.node)
+        };
+
+        for transmit in transmits {
+            self.send(transmit);
+        }
+        Ok(())
     }
 
     /// Removes the helper tasks that have finished, and propagates their panics.

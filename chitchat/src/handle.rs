@@ -704,10 +704,12 @@ impl ChitchatHandle {
 
     /// Stops the node and closes its transport.
     ///
-    /// Queued messages are sent first, within a time limit. The ports are free when this returns.
-    /// Calling it again has no effect.
+    /// Writes that are waiting for their push are pushed once, and queued messages are sent within
+    /// a time limit. The ports are free when this returns. Calling it again has no effect.
     ///
-    /// Peers report the node as failed, unless you call [`leave`](Self::leave) first.
+    /// This does not wait for replies, so the last writes may still be lost, especially large ones.
+    /// Only [`leave`](Self::leave) confirms their delivery. Unless you call it first, peers also
+    /// report the node as failed.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ use chitchat::transport::{
 use chitchat::{ChitchatHandle, CloseReason, Error, KeyEvent};
 use tokio::sync::Notify;
 
-use crate::common::{live, soon, spawn_at, until, virtual_node};
+use crate::common::{live, noise, soon, spawn_at, until, value, virtual_node};
 
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9)), 7_280);
 
@@ -259,14 +259,37 @@ async fn a_task_with_a_weak_handle_does_not_keep_its_node_running() {
         weak
     });
     node.set("in/1", "x").unwrap();
-    until(&node, "the task has answered", |now| {
-        crate::common::value(now, "n", "out").as_deref() == Some("x")
-    })
-    .await;
+    until(&node, "the task has answered", |now| value(now, "n", "out").as_deref() == Some("x"))
+        .await;
     drop(node);
     let weak = soon("the task ends with the node", task).await.unwrap();
     assert!(weak.upgrade().is_none());
     spawn_at(&network, "10.0.0.1", virtual_node("n")).await;
+}
+
+/// Writes a value every millisecond, and stops the writer directly after the last one.
+async fn last_write_arrives(writes: u64, len: usize, stop: impl AsyncFnOnce(ChitchatHandle)) {
+    let network = MemoryNetwork::new(1);
+    let reader = spawn_at(&network, "10.0.0.1", virtual_node("reader")).await;
+    let writer = virtual_node("writer").seeds(["10.0.0.1:7280"]);
+    let writer = spawn_at(&network, "10.0.0.2", writer).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    for number in 1..=writes {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        writer.set("key", noise(number, len)).unwrap();
+    }
+    let last = Some(noise(writes, len));
+    stop(writer).await;
+    until(&reader, "it has the last write", |now| value(now, "writer", "key") == last).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stops_pushes_the_writes_that_it_has_held_back() {
+    for (writes, len) in [(1, 10), (2, 10), (150, 900)] {
+        last_write_arrives(writes, len, async |node| node.shutdown().await.unwrap()).await;
+        last_write_arrives(writes, len, async |node| drop(node)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

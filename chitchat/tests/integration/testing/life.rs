@@ -98,6 +98,29 @@ fn a_crash_is_without_a_goodbye_and_a_leave_with_one() {
 }
 
 #[test]
+fn a_crash_loses_the_write_that_a_shutdown_pushes() {
+    for_each_seed(seeds_to_run(10), async |seed| {
+        for (crashes, expected) in [(true, "pushed"), (false, "held back")] {
+            let mut cluster = converged(seed, 2).await;
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            for value in ["pushed", "held back"] {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                cluster.node(1).set("key", value).unwrap();
+            }
+
+            if crashes {
+                cluster.crash(1);
+            } else {
+                cluster.node(1).shutdown().await.unwrap();
+            }
+            cluster.until_live(0, &[0]).await;
+            let snapshot = cluster.node(0).snapshot();
+            assert_eq!(snapshot.node("node-1").unwrap().get("key"), Some(expected));
+        }
+    });
+}
+
+#[test]
 fn a_node_returns_with_any_generation() {
     for_each_seed(seeds_to_run(5), async |seed| {
         let mut cluster = converged(seed, 4).await;
