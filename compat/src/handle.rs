@@ -3,10 +3,12 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
@@ -15,6 +17,9 @@ use crate::task::{ViewUpdater, Writer, keep_resolving, resolve};
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};
 use crate::{Chitchat, ChitchatConfig, ChitchatId};
+
+/// How long a shutdown waits for the view's lock, which its caller may be holding.
+const LAST_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Starts a node on this transport. It runs until its handle is shut down or dropped.
 ///
@@ -53,8 +58,9 @@ pub async fn spawn_chitchat(
 
     let (commands, received) = mpsc::unbounded_channel();
     let (end, ended) = watch::channel(None);
+    let supervised_view = Arc::clone(&view);
     tokio::spawn(async move {
-        let outcome = stealable(supervise(&nodes, received, tasks)).await;
+        let outcome = stealable(supervise(&nodes, &supervised_view, received, tasks)).await;
         nodes.stop().await;
         end.send_replace(Some(outcome.map_err(|error| format!("{error:#}"))));
     });
@@ -72,6 +78,7 @@ enum Command {
 /// the view would no longer be updated.
 async fn supervise(
     nodes: &Nodes,
+    view: &Mutex<Chitchat>,
     mut commands: mpsc::UnboundedReceiver<Command>,
     mut tasks: JoinSet<Infallible>,
 ) -> anyhow::Result<()> {
@@ -80,13 +87,19 @@ async fn supervise(
             biased;
             command = commands.recv() => match command {
                 Some(Command::Gossip(addr)) => nodes.gossip(addr),
-                Some(Command::Shutdown) | None => return Ok(()),
+                Some(Command::Shutdown) | None => break,
                 Some(Command::Abort) => bail!("the node was aborted"),
             },
             outcome = nodes.ended() => return outcome,
             Some(Err(error)) = tasks.join_next() => return Err(error.into()),
         }
     }
+
+    // Apply the last writes, so that the node pushes them as it stops.
+    if let Ok(view) = timeout(LAST_FLUSH_TIMEOUT, view.lock()).await {
+        view.writes.flush(&nodes.native, &|_| true);
+    }
+    Ok(())
 }
 
 /// A running node, which stops when this is dropped.

@@ -86,6 +86,24 @@ async fn every_end_reaches_the_termination_watcher_and_frees_the_port() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_directly_before_a_shutdown_reaches_the_peer() {
+    let network = ChannelTransport::default();
+    let (reader, writer) = pair(&network).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let id = writer.chitchat_id().clone();
+
+    let view = writer.chitchat();
+    let mut locked = view.lock().await;
+    locked.self_node_state().set("key", "last");
+    writer.initiate_shutdown().unwrap();
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    drop(locked);
+
+    writer.termination_watcher().await.unwrap();
+    until(&reader, "it arrives", |view| view.node_state(&id).unwrap().contains_key("key")).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn messages_can_be_delayed_dropped_and_counted() {
     let network = ChannelTransport::default();
     let (writer, reader) = pair(&*network.clone().delay(Uniform::new(0.1, 0.2).unwrap())).await;
