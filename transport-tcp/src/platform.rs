@@ -6,9 +6,9 @@ use std::time::Duration;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::net::TcpSocket;
 
-/// How many unsent bytes the operating system may buffer. A small message waits for at most this
-/// much of a large one: 3 ms at 100 Mbit/s. This does not reduce the throughput, because bytes in
-/// flight do not count.
+/// The number of unsent bytes at which the operating system stops accepting more. It still fills its
+/// current segment, so a small message can wait for about twice this much of a large one: 5 ms at
+/// 100 Mbit/s. This does not reduce the throughput, because bytes in flight do not count.
 const UNSENT_LIMIT: u32 = 32 << 10;
 
 /// Returns how many files and sockets this process may have open, if that is limited.
@@ -43,7 +43,7 @@ pub(crate) fn limit_segments(_: &TcpSocket, _: u32) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Limits the unsent data in the kernel to [`UNSENT_LIMIT`].
+/// Applies [`UNSENT_LIMIT`] to the unsent data in the kernel.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
     // Sandboxes that only resemble Linux may lack the option.
