@@ -13,7 +13,9 @@ use std::time::Duration;
 use chitchat::tunnel::{Acceptor, TunnelTransport};
 use chitchat::{ChitchatConfig, ChitchatHandle, tls::TlsConfig};
 use quinn::rustls::{RootCertStore, pki_types::PrivatePkcs8KeyDer};
-use quinn::{ClientConfig, Endpoint, Incoming, RecvStream, SendStream, ServerConfig};
+use quinn::{
+    ClientConfig, Endpoint, Incoming, RecvStream, SendStream, ServerConfig, TransportConfig,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Join};
 use tokio::time::timeout;
 
@@ -22,6 +24,10 @@ type Stream = Join<RecvStream, SendStream>;
 
 const GOSSIP: u8 = 0;
 const ECHO: u8 = 1;
+
+/// Above the nodes' `idle_timeout` of 60 s. With quinn's default of 30 s, a quiet tunnel would count
+/// as a lost connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Opens a stream to a service. If you have a pool of connections, take one from there instead.
 async fn open(endpoint: &Endpoint, addr: SocketAddr, service: u8) -> Result<Stream> {
@@ -81,11 +87,18 @@ async fn start(
 fn endpoints() -> Result<[Endpoint; 2]> {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());
-    let server = ServerConfig::with_single_cert(vec![issued.cert.der().clone()], key.into())?;
+    let mut server = ServerConfig::with_single_cert(vec![issued.cert.der().clone()], key.into())?;
 
     let mut roots = RootCertStore::empty();
     roots.add(issued.cert.der().clone())?;
-    let client = ClientConfig::with_root_certificates(Arc::new(roots))?;
+    let mut client = ClientConfig::with_root_certificates(Arc::new(roots))?;
+
+    // The shorter timeout of the two ends applies, so set both.
+    let mut transport = TransportConfig::default();
+    transport.max_idle_timeout(Some(IDLE_TIMEOUT.try_into()?));
+    let transport = Arc::new(transport);
+    server.transport_config(Arc::clone(&transport));
+    client.transport_config(transport);
 
     let bind = || -> Result<Endpoint> {
         let mut endpoint = Endpoint::server(server.clone(), "127.0.0.1:0".parse()?)?;
