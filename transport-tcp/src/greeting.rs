@@ -110,7 +110,8 @@ where
         remote.set_port(peer_preface.listens_on);
     }
 
-    // Without TLS, this end has not waited for a response to anything.
+    // Without TLS, this end has not waited for a response to anything. With TLS, this is an upper
+    // bound, which the dialler's first message lowers.
     let round_trip =
         if node.verified_node_id().is_some() { begun.elapsed() } else { Duration::ZERO };
     let wire = TcpWire::new(remote, round_trip);

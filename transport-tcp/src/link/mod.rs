@@ -35,7 +35,9 @@ pub(crate) type TcpLink<'a, W> = PartLink<'a, W, TcpWire>;
 pub struct TcpWire {
     remote: SocketAddr,
     /// The round-trip time during the greeting, or zero if that had no round trip.
-    round_trip: Duration,
+    round_trip: Mutex<Duration>,
+    /// When this end finished its part of the greeting.
+    greeted_at: Instant,
     /// Bytes have left the queue, but have not reached the operating system yet.
     writing: AtomicBool,
     /// `PING_NONE`, `PING_DUE` or `PING_SENT`.
@@ -54,13 +56,23 @@ impl TcpWire {
     pub(crate) fn new(remote: SocketAddr, round_trip: Duration) -> Self {
         Self {
             remote,
-            round_trip,
+            round_trip: Mutex::new(round_trip),
+            greeted_at: Instant::now(),
             writing: AtomicBool::new(false),
             ping: AtomicU8::new(PING_NONE),
             pong_due: AtomicBool::new(false),
             closing: Mutex::new(None),
             close_now: Notify::new(),
         }
+    }
+
+    /// Records that the dialler's first bytes have arrived, in response to this end's preface.
+    ///
+    /// Like the dialler's own round trip, this one includes no signatures, which take tens of
+    /// milliseconds with large RSA keys. It is too long only if the dialler had nothing to send.
+    fn note_first_response(&self) {
+        let mut round_trip = self.round_trip.lock().unwrap_or_else(PoisonError::into_inner);
+        *round_trip = self.greeted_at.elapsed().min(*round_trip);
     }
 
     /// Returns true if a ping is due, and marks it as sent.
@@ -88,7 +100,7 @@ impl Wire for TcpWire {
     }
 
     fn __round_trip(&self) -> Duration {
-        self.round_trip
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn close(&self, code: CloseCode, reason: &str) {
@@ -114,6 +126,10 @@ pub(crate) fn ping_if_silent(link: &TcpLink<'_, impl Wire>, now: Instant) {
 
 /// Records that bytes have arrived. Any bytes count as an answer.
 fn note_heard(link: &TcpLink<'_, impl Wire>) {
+    if link.dialled.is_none() && !link.is_confirmed() {
+        link.wire.note_first_response();
+    }
+
     link.confirm();
     link.unanswered.end();
     link.wire.ping.store(PING_NONE, Ordering::Relaxed);

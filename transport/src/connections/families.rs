@@ -50,8 +50,8 @@ fn addr_in(family: AddressFamily, link: &Link<impl Wire>) -> Option<SocketAddr> 
     link.peer_addrs()?.iter().copied().find(|addr| AddressFamily::of(*addr) == family)
 }
 
-fn is_clearly_faster<W>(link: &Link<W>, other: &Link<W>) -> bool {
-    let round_trips = link.first_round_trip.zip(other.first_round_trip);
+fn is_clearly_faster<W: Wire>(link: &Link<W>, other: &Link<W>) -> bool {
+    let round_trips = link.first_round_trip().zip(other.first_round_trip());
     round_trips.is_some_and(|(own, other)| own * 5 / 4 + MARGIN < other)
 }
 
@@ -124,7 +124,7 @@ fn next_retry<W: Wire>(
 ) -> Option<(Arc<str>, SocketAddr)> {
     let faster = connections.families.faster?;
     let is_due = |link: &&Arc<Link<W>>| {
-        let may_gain = family(link) != faster && link.first_round_trip > Some(MARGIN);
+        let may_gain = family(link) != faster && link.first_round_trip() > Some(MARGIN);
         // A test or a failover may still be undone, and the fallback has its own retries.
         let is_settled = connections.all_of_peer(link.node_id()).count() == 1
             && link.age(now) >= SETTLED_AFTER

@@ -96,11 +96,10 @@ pub struct Link<W> {
     /// The peer's share of the receive queue.
     pub(crate) inbox: Option<InboxShare>,
     pub(crate) round_trip: RoundTrip,
-    /// The round-trip time during the handshake, if measured. Later samples depend on the load.
-    pub(crate) first_round_trip: Option<Duration>,
     pub(crate) failover: Failover,
     /// Set if the connection was dialled from a temporary port.
     pub(crate) review: Mutex<Option<Review>>,
+    first_round_trip: Mutex<Duration>,
     peer_addrs: Mutex<Option<Arc<[SocketAddr]>>>,
     established: Instant,
     received_at: Mutex<Instant>,
@@ -139,7 +138,7 @@ impl<W: Wire> Link<W> {
     ) -> Self {
         let now = Instant::now();
         let LinkParts { token, queue, bucket, inbox } = parts;
-        let first_round_trip = Some(wire.__round_trip()).filter(|time| !time.is_zero());
+        let first_round_trip = Mutex::new(wire.__round_trip());
         Self {
             token,
             node,
@@ -151,9 +150,9 @@ impl<W: Wire> Link<W> {
             stuck: Since::default(),
             inbox,
             round_trip: RoundTrip::default(),
-            first_round_trip,
             failover: Failover::default(),
             review: Mutex::default(),
+            first_round_trip,
             peer_addrs: Mutex::default(),
             established: now,
             received_at: Mutex::new(now),
@@ -174,6 +173,11 @@ impl<W: Wire> Link<W> {
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         self.wire.remote()
+    }
+
+    /// Returns the round-trip time at the start, if measured. Later samples depend on the load.
+    pub(crate) fn first_round_trip(&self) -> Option<Duration> {
+        Some(*lock(&self.first_round_trip)).filter(|time| !time.is_zero())
     }
 
     /// Returns the peer's usable addresses, according to the latest message that listed any.
@@ -229,8 +233,16 @@ impl<W: Wire> Link<W> {
     /// reject this node's identity. The first call also provides a sample of the round-trip time.
     pub fn confirm(&self) {
         let was_confirmed = self.confirmed.swap(true, Ordering::Relaxed);
-        if !was_confirmed {
-            self.round_trip.took(self.established.elapsed());
+        if was_confirmed {
+            return;
+        }
+
+        self.round_trip.took(self.established.elapsed());
+        // Until now, a listener's only sample may have included the handshake's signatures.
+        if self.dialled.is_none() {
+            let latest = self.wire.__round_trip();
+            let mut first = lock(&self.first_round_trip);
+            *first = latest.min(*first);
         }
     }
 

@@ -3,6 +3,7 @@
 mod acceptor;
 mod conformance;
 mod connector;
+mod families;
 
 use std::collections::HashMap;
 use std::future::{pending, ready};
