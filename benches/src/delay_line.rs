@@ -1,8 +1,9 @@
-//! A network with a round trip, also on a kernel without netem. `benches/iroh` shares this file.
+//! A network with a round trip and packet loss, also on a kernel without netem. `benches/iroh` shares
+//! this file.
 //!
 //! In a new network namespace, all UDP and TCP packets are routed into a TUN device. The delay line
-//! reads each one, and writes it back half a round trip later. It is a process of its own, so its
-//! CPU time and memory are not measured. The program starts itself twice for that:
+//! reads each one, and either drops it or writes it back half a round trip later. It is a process of
+//! its own, so its CPU time and memory are not measured. The program starts itself twice for that:
 //!
 //! ```text
 //! caller ── unshare ──► delay line ── nice ──► measurement
@@ -40,18 +41,19 @@ const ROUTING: &str = "
     ip rule add pref 1 iif lo ipproto tcp lookup 1
     ip rule del pref 0";
 
-/// Starts this program again in a network with this round trip, and returns only there. Does
-/// nothing if the round trip is zero.
-pub(crate) fn enter(round_trip: Duration) -> anyhow::Result<()> {
-    if round_trip.is_zero() || has_role(MEASUREMENT) {
+/// Starts this program again in a network with this round trip, which loses the share `loss` of all
+/// packets, and returns only there. Does nothing if both are zero.
+pub(crate) fn enter(round_trip: Duration, loss: f64) -> anyhow::Result<()> {
+    let is_loopback = round_trip.is_zero() && loss == 0.0;
+    if is_loopback || has_role(MEASUREMENT) {
         return Ok(());
     }
     if !has_role(LINE) {
         return hand_over(LINE, "unshare", &["--user", "--map-root-user", "--net"]);
     }
-    start(round_trip / 2).context("a round trip needs Linux, and access to /dev/net/tun")?;
+    start(round_trip / 2, loss).context("delay and loss need Linux, and access to /dev/net/tun")?;
     let routing = Command::new("sh").args(["-ec", ROUTING, DEVICE, &MTU.to_string()]).status()?;
-    anyhow::ensure!(routing.success(), "a round trip needs iproute2, and policy routing");
+    anyhow::ensure!(routing.success(), "delay and loss need iproute2, and policy routing");
     // Busy nodes must not make the line late.
     hand_over(MEASUREMENT, "nice", &[])
 }
@@ -73,13 +75,15 @@ fn hand_over(role: &str, wrapper: &str, flags: &[&str]) -> anyhow::Result<()> {
         .args(std::env::args_os().skip(1))
         .env(ROLE, role)
         .status()
-        .with_context(|| format!("a round trip needs Linux, and the command {wrapper}"))?;
+        .with_context(|| format!("delay and loss need Linux, and the command {wrapper}"))?;
     std::process::exit(status.code().unwrap_or(1))
 }
 
-/// Creates the device, and returns its packets to it after `delay`, until the process ends.
+/// Creates the device, and returns the packets that are not lost to it after `delay`, until the
+/// process exits.
 #[cfg(target_os = "linux")]
-fn start(delay: Duration) -> std::io::Result<()> {
+fn start(delay: Duration, loss: f64) -> std::io::Result<()> {
+    use std::hash::{BuildHasher as _, RandomState};
     use std::sync::{Arc, mpsc};
     use std::thread;
     use std::time::Instant;
@@ -89,8 +93,14 @@ fn start(delay: Duration) -> std::io::Result<()> {
     let (queue, packets) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = [0; MTU];
-        loop {
+        let dice = RandomState::new();
+        for number in 0_u64.. {
             let len = input.recv(&mut buffer).expect("the device can be read");
+            let is_lost = (dice.hash_one(number) as f64) < loss * u64::MAX as f64;
+            if is_lost {
+                continue;
+            }
+
             let due = Instant::now() + delay;
             queue.send((due, buffer[..len].to_vec())).expect("the other thread runs");
         }
@@ -105,6 +115,6 @@ fn start(delay: Duration) -> std::io::Result<()> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn start(_delay: Duration) -> std::io::Result<()> {
+fn start(_delay: Duration, _loss: f64) -> std::io::Result<()> {
     Err(std::io::ErrorKind::Unsupported.into())
 }

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use iroh_gossip::proto::PlumtreeConfig;
 
 pub(crate) const USAGE: &str = "usage: NODES WRITES_PER_NODE_AND_SECOND SECONDS \
-    [--value-bytes BYTES] [--round-trip MS] [--graft-timeout MS] [--no-warm-up]";
+    [--value-bytes BYTES] [--round-trip MS] [--loss SHARE] [--graft-timeout MS] [--no-warm-up]";
 
 /// A message stands for a key of this length, and its value.
 pub(crate) const KEY_LEN: usize = 20;
@@ -18,6 +18,8 @@ pub(crate) struct Args {
     pub(crate) length: Duration,
     pub(crate) value_len: usize,
     pub(crate) round_trip: Duration,
+    /// The share of all packets that are lost.
+    pub(crate) loss: f64,
     pub(crate) warms_up: bool,
     graft_timeout: Option<Duration>,
 }
@@ -31,6 +33,7 @@ impl Args {
             length: Duration::from_secs(words.next().context("SECONDS is missing")?.parse()?),
             value_len: 20,
             round_trip: Duration::ZERO,
+            loss: 0.0,
             warms_up: true,
             graft_timeout: None,
         };
@@ -39,6 +42,7 @@ impl Args {
             match flag.as_str() {
                 "--value-bytes" => args.value_len = value()?.parse()?,
                 "--round-trip" => args.round_trip = Duration::from_millis(value()?.parse()?),
+                "--loss" => args.loss = value()?.parse()?,
                 "--graft-timeout" => {
                     args.graft_timeout = Some(Duration::from_millis(value()?.parse()?));
                 }
@@ -48,6 +52,7 @@ impl Args {
         }
         anyhow::ensure!((0.0..=1_000.0).contains(&args.rate), "the rate must be 0 to 1000");
         anyhow::ensure!(args.value_len <= 1 << 20, "a value has at most 1 MiB");
+        anyhow::ensure!((0.0..=0.9).contains(&args.loss), "the loss must be 0 to 0.9");
         Ok(args)
     }
 

@@ -2,7 +2,7 @@
 //! on loopback, without a relay or a discovery service. See benches/README.md.
 //!
 //! Traffic is that of the loopback interface, so run it on Linux, in a network namespace of its own.
-//! With a round trip, it creates one itself.
+//! With a round trip or loss, it creates one itself.
 
 mod args;
 #[path = "../../src/delay_line.rs"]
@@ -65,7 +65,7 @@ struct Node {
 #[tokio::main(worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse().context(USAGE)?;
-    delay_line::enter(args.round_trip)?;
+    delay_line::enter(args.round_trip, args.loss)?;
     let Args { nodes: count, length, .. } = args;
 
     let book = Book::default();
@@ -103,10 +103,12 @@ async fn main() -> anyhow::Result<()> {
 
     println!(
         "iroh-gossip, {count} nodes: {cpu:.2} ms/s and {bytes:.0} bytes/s per node; {} of {written} \
-         writes seen by all, median {:.1} ms, 99 % {:.1} ms, first write {:.1} ms",
+         writes seen by all, median {:.1} ms, 99 % {:.1} ms, slowest {:.1} ms, \
+         first write {:.1} ms",
         delays.len(),
         percentile(50),
         percentile(99),
+        millis(delays.last().copied()),
         millis(first_latency),
     );
     // Closing all endpoints in order would take long.

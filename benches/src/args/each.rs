@@ -89,6 +89,10 @@ pub(crate) struct Churn {
           value_parser = clap::value_parser!(u64).range(..=2_000))]
     pub(crate) round_trip: u64,
 
+    /// Share of all packets that are lost, from 0 to 0.9. Needs sockets, and Linux.
+    #[arg(long, default_value_t = 0.0, value_parser = share)]
+    pub(crate) loss: f64,
+
     /// Measure from the first write, instead of letting every node write first.
     #[arg(long)]
     pub(crate) no_warm_up: bool,

@@ -431,6 +431,7 @@ mod tests {
             "churn --value-bytes 19",
             "churn --batch 0",
             "churn --round-trip 2001",
+            "churn --loss 1",
             "slow-link --kbits 0",
             "memory --of nothing",
             "steps --keys many",

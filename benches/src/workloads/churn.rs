@@ -67,17 +67,19 @@ impl Book {
 
 pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     anyhow::ensure!(args.batch <= args.keys, "a batch has more keys than a node; raise --keys");
+    let is_ideal_link = args.round_trip == 0 && args.loss == 0.0;
     anyhow::ensure!(
-        args.round_trip == 0 || args.common.transport != [TransportKind::Memory],
-        "a round trip needs sockets; add --transport udp,quic"
+        is_ideal_link || args.common.transport != [TransportKind::Memory],
+        "delay and loss need sockets; add --transport udp,quic"
     );
-    delay_line::enter(Duration::from_millis(args.round_trip))?;
+    delay_line::enter(Duration::from_millis(args.round_trip), args.loss)?;
     let nodes = args.nodes[0] as usize;
     let name = S::name_over(args.common.transport[0]);
     let mut line = Line::new("churn", &name, format!("{nodes} nodes"));
     line.count("value_bytes", args.value_bytes.into());
     line.count("keys_per_batch", args.batch.into());
     line.count("round_trip_ms", args.round_trip);
+    line.figure("loss_percent", args.loss * 100.0);
     let resident_before = resident();
     let mut world = settled::<S>(&args.common, nodes, args.keys as usize)?;
 
@@ -129,7 +131,9 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     line.count("writes", (book.len() - warm_up_writes) as u64);
     line.count("writes_seen_by_all", taken.len() as u64);
     line.figure("ms_until_all_saw_first", first_ms);
-    line.figure("ms_until_all_saw_p50", quantile(&taken, 0.5) * world.interval.as_secs_f64() * 1e3);
+    let interval_ms = world.interval.as_secs_f64() * 1e3;
+    line.figure("ms_until_all_saw_p50", quantile(&taken, 0.5) * interval_ms);
+    line.figure("ms_until_all_saw_max", quantile(&taken, 1.0) * interval_ms);
     line.figure("intervals_until_all_saw_p50", quantile(&taken, 0.5));
     line.figure("intervals_until_all_saw_p99", quantile(&taken, 0.99));
     line.figure("intervals_until_all_saw_max", quantile(&taken, 1.0));
