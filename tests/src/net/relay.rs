@@ -50,26 +50,31 @@ impl LinkProfile {
 pub struct UdpRelay {
     addr: SocketAddr,
     target: watch::Sender<SocketAddr>,
+    profile: watch::Sender<LinkProfile>,
     _tasks: JoinSet<()>,
 }
 
 /// One direction of the link, for one client.
 struct Lane {
-    profile: LinkProfile,
+    profile: watch::Receiver<LinkProfile>,
     rng: SmallRng,
     free_at: Instant,
     departures: mpsc::UnboundedSender<(Instant, Vec<u8>)>,
 }
 
 impl Lane {
-    fn new(profile: LinkProfile, seed: u64) -> (Lane, mpsc::UnboundedReceiver<(Instant, Vec<u8>)>) {
+    fn new(
+        profile: watch::Receiver<LinkProfile>,
+        seed: u64,
+    ) -> (Lane, mpsc::UnboundedReceiver<(Instant, Vec<u8>)>) {
         let (departures, waiting) = mpsc::unbounded_channel();
         let rng = SmallRng::seed_from_u64(seed);
         (Lane { profile, rng, free_at: Instant::now(), departures }, waiting)
     }
 
     fn pass(&mut self, datagram: &[u8]) {
-        let (profile, now) = (self.profile, Instant::now());
+        let profile = *self.profile.borrow();
+        let now = Instant::now();
         let start = self.free_at.max(now);
         if start - now > profile.transmission(profile.buffer) || self.rng.random_bool(profile.loss)
         {
@@ -111,9 +116,10 @@ impl UdpRelay {
         let socket = Arc::new(UdpSocket::bind(SocketAddr::new(target.ip(), 0)).await?);
         let addr = socket.local_addr()?;
         let target = watch::Sender::new(target);
+        let profile = watch::Sender::new(profile);
         let mut tasks = JoinSet::new();
-        tasks.spawn(run(socket, profile, target.subscribe(), seed));
-        Ok(Self { addr, target, _tasks: tasks })
+        tasks.spawn(run(socket, profile.subscribe(), target.subscribe(), seed));
+        Ok(Self { addr, target, profile, _tasks: tasks })
     }
 
     /// The relay's address for clients.
@@ -126,11 +132,16 @@ impl UdpRelay {
     pub fn set_target(&self, target: SocketAddr) {
         self.target.send_replace(target);
     }
+
+    /// Changes the link for all datagrams that enter it from now on.
+    pub fn set_profile(&self, profile: LinkProfile) {
+        self.profile.send_replace(profile);
+    }
 }
 
 async fn run(
     socket: Arc<UdpSocket>,
-    profile: LinkProfile,
+    profile: watch::Receiver<LinkProfile>,
     target: watch::Receiver<SocketAddr>,
     seed: u64,
 ) {
@@ -144,10 +155,10 @@ async fn run(
             let bound = UdpSocket::bind(SocketAddr::new(ip, 0)).await;
             let Ok(upstream) = bound.map(Arc::new) else { continue };
             let number = clients.len() as u64 * 2;
-            let (there, waiting) = Lane::new(profile, seed.wrapping_add(number));
+            let (there, waiting) = Lane::new(profile.clone(), seed.wrapping_add(number));
             let target = target.clone();
             tasks.spawn(deliver(waiting, Arc::clone(&upstream), move || *target.borrow()));
-            let (mut back, waiting) = Lane::new(profile, seed.wrapping_add(number + 1));
+            let (mut back, waiting) = Lane::new(profile.clone(), seed.wrapping_add(number + 1));
             tasks.spawn(deliver(waiting, Arc::clone(&socket), move || client));
             tasks.spawn(async move {
                 let mut buffer = vec![0; BUFFER];
