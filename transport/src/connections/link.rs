@@ -296,6 +296,13 @@ impl<W: Wire> Link<W> {
         is_silent || exceeds(&self.stuck, STUCK_TIMEOUT)
     }
 
+    /// Returns whether the peer has acknowledged nothing for `limit` plus a round trip. That is never
+    /// the case in a protocol that does not report acknowledgements.
+    pub(crate) fn is_unacknowledged(&self, now: Instant, limit: Duration) -> bool {
+        let silence = self.unanswered.elapsed(now).unwrap_or_default();
+        silence >= limit + self.round_trip.get() && !self.wire.__is_acknowledged()
+    }
+
     /// Restarts the timeouts of [`is_lost`](Self::is_lost).
     pub fn restart_waits(&self, now: Instant) {
         self.unanswered.restart(now);
