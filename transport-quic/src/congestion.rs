@@ -1,4 +1,4 @@
-//! Cubic congestion control, with three adjustments for short transfers.
+//! Cubic congestion control, with four adjustments for short transfers.
 //!
 //! # A larger initial window
 //!
@@ -23,10 +23,22 @@
 //! quinn grows the window only while more data is waiting. A write that recurs would therefore never
 //! fit into one flight, and always cost an extra round trip. Like Linux's TCP, we let slow start
 //! continue until the window is twice the largest flight.
+//!
+//! # Slow start after a pause
+//!
+//! Each lost gossip packet shrinks the window, and gossip is too small to grow it again, so an old
+//! outage would slow down the next large write, however much later it comes. Once a connection has
+//! neither lost a packet nor filled its window for a while, we return to slow start, with at least
+//! the initial window. A new connection would start the same way.
+//!
+//! RFC 9002, section 7.8, forbids growing an underutilized window, and has no such restart. RFC 7661
+//! also regards an unused window as outdated, but only ever reduces it. We apply that reasoning to a
+//! window that is smaller than the initial one. In return, a link that really is slow is probed
+//! again after each pause, within the limits of rule T9.
 
 use std::any::Any;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, CubicConfig};
@@ -38,25 +50,39 @@ const INITIAL_PACKETS: u64 = 32;
 /// The size of the first window, whose losses are ignored, in packets.
 const LENIENT_PACKETS: u64 = 10;
 
+/// A connection returns to slow start after this time without congestion, plus
+/// `RESTART_ROUND_TRIPS`. With a single second, lossy links were measured to be about as fast, but
+/// a series of large writes over a slow link took longer.
+const RESTART_AFTER: Duration = Duration::from_secs(3);
+
+/// A transfer can pause for a few round trips while it waits for credit, and must keep its window.
+const RESTART_ROUND_TRIPS: u32 = 4;
+
 /// Creates the controller of each connection.
-#[derive(Debug, Default)]
-pub(crate) struct Congestion(CubicConfig);
+#[derive(Debug)]
+pub(crate) struct Congestion;
 
 impl ControllerFactory for Congestion {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let mut config = self.0.clone();
-        config.initial_window(INITIAL_PACKETS * u64::from(mtu));
-        let cubic = Arc::new(config).build(now, mtu);
-
         Box::new(LenientCubic {
             first_window_left: LENIENT_PACKETS * u64::from(mtu),
             first_window_until: now,
             acknowledgements: 0,
             in_flight: 0,
             largest_flight: 0,
-            cubic,
+            congested_at: now,
+            round_trip: Duration::ZERO,
+            mtu,
+            cubic: slow_start(now, mtu, 0),
         })
     }
+}
+
+/// Returns a controller in slow start, with the initial window or `window`, whichever is larger.
+fn slow_start(now: Instant, mtu: u16, window: u64) -> Box<dyn Controller> {
+    let mut config = CubicConfig::default();
+    config.initial_window(window.max(INITIAL_PACKETS * u64::from(mtu)));
+    Arc::new(config).build(now, mtu)
 }
 
 /// Wraps Cubic. It can ignore losses in the first window, because every connection may send that
@@ -73,13 +99,33 @@ struct LenientCubic {
     in_flight: u64,
     /// The maximum of `in_flight` since the last congestion event.
     largest_flight: u64,
+    /// When a packet was last lost, or data was last waiting for the window.
+    congested_at: Instant,
+    /// The latest estimate of the round-trip time.
+    round_trip: Duration,
+    mtu: u16,
 }
 
 impl LenientCubic {
+    /// Returns the window at which slow start ends, or `None` if nothing has been lost since it began.
+    fn threshold(&self) -> Option<u64> {
+        self.metrics().ssthresh.filter(|threshold| *threshold < u64::MAX)
+    }
+
     /// Returns whether slow start continues although no more data is waiting.
     fn may_grow(&self) -> bool {
-        let threshold = self.metrics().ssthresh.unwrap_or(u64::MAX);
+        let threshold = self.threshold().unwrap_or(u64::MAX);
         self.window() < threshold.min(self.largest_flight.saturating_mul(2))
+    }
+
+    /// Returns whether the window is the result of congestion that is long past.
+    fn is_outdated(&self, now: Instant) -> bool {
+        let pause = RESTART_AFTER + self.round_trip * RESTART_ROUND_TRIPS;
+        let has_paused = now.saturating_duration_since(self.congested_at) > pause;
+        // During an outage, no loss is detected, but the window stays full.
+        let is_underutilized = self.in_flight < self.window() / 2;
+
+        has_paused && is_underutilized && self.threshold().is_some()
     }
 }
 
@@ -99,6 +145,10 @@ impl Controller for LenientCubic {
             self.first_window_until = now;
         }
 
+        if self.is_outdated(now) {
+            self.cubic = slow_start(now, self.mtu, self.window());
+        }
+
         self.in_flight = self.in_flight.saturating_add(bytes);
         self.largest_flight = self.largest_flight.max(self.in_flight);
         self.cubic.on_sent(now, bytes, packet);
@@ -107,11 +157,17 @@ impl Controller for LenientCubic {
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
         if is_persistent || sent > self.first_window_until {
             self.largest_flight = 0;
+            self.congested_at = now;
             self.cubic.on_congestion_event(now, sent, is_persistent, lost);
         }
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool, rtt: &RttEstimator) {
+        self.round_trip = rtt.get();
+        if !idle {
+            self.congested_at = now;
+        }
+
         let idle = idle && !self.may_grow();
         self.cubic.on_ack(now, sent, bytes, idle, rtt);
     }
@@ -123,6 +179,7 @@ impl Controller for LenientCubic {
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {
+        self.mtu = mtu;
         self.cubic.on_mtu_update(mtu);
     }
 
@@ -149,20 +206,18 @@ impl Controller for LenientCubic {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn a_write_of_32_kib_fits_in_the_initial_window() {
-        let controller = Arc::new(Congestion::default()).build(Instant::now(), 1_200);
+        let controller = Arc::new(Congestion).build(Instant::now(), 1_200);
         assert!(controller.window() > 34 << 10);
     }
 
     #[test]
     fn only_a_loss_after_the_first_window_reduces_it() {
         let (first, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
-        let mut controller = Arc::new(Congestion::default()).build(first, 1_200);
+        let mut controller = Arc::new(Congestion).build(first, 1_200);
         let window = controller.window();
         controller.on_sent(first, 10 * 1_200, 9);
         controller.on_sent(later, 1_200, 10);
@@ -170,5 +225,36 @@ mod tests {
         assert_eq!(controller.window(), window);
         controller.on_congestion_event(later, later, false, 1_200);
         assert!(controller.window() < window);
+    }
+
+    /// Returns a controller whose window a loss at `at` has reduced to the minimum.
+    fn after_outage(at: Instant) -> Box<dyn Controller> {
+        let mut controller = Arc::new(Congestion).build(at, 1_200);
+        controller.on_congestion_event(at, at, true, 1_200);
+        assert_eq!(controller.window(), 2_400);
+        controller
+    }
+
+    #[test]
+    fn the_window_is_restored_only_after_a_pause() {
+        let lost_at = Instant::now();
+        let mut controller = after_outage(lost_at);
+
+        controller.on_sent(lost_at + RESTART_AFTER, 100, 1);
+        assert_eq!(controller.window(), 2_400);
+
+        controller.on_sent(lost_at + RESTART_AFTER * 2, 100, 2);
+        assert_eq!(controller.window(), INITIAL_PACKETS * 1_200);
+    }
+
+    #[test]
+    fn a_window_that_stays_full_is_not_restored() {
+        let lost_at = Instant::now();
+        let mut controller = after_outage(lost_at);
+
+        controller.on_sent(lost_at, 2_400, 1);
+        controller.on_sent(lost_at + RESTART_AFTER * 2, 100, 2);
+
+        assert_eq!(controller.window(), 2_400);
     }
 }

@@ -171,7 +171,7 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         .keep_alive_interval(keep_alive)
         // An idle connection must cost nothing, and probing costs 11 KB for each new one.
         .mtu_discovery_config(None)
-        .congestion_controller_factory(Arc::new(Congestion::default()))
+        .congestion_controller_factory(Arc::new(Congestion))
         .packet_threshold(u32::MAX)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)
         .initial_rtt(INITIAL_RTT);
