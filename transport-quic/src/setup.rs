@@ -12,14 +12,11 @@ use quinn_proto::RandomConnectionIdGenerator;
 use crate::busy::ISSUED_ID_LEN;
 use crate::config::QuicConfig;
 use crate::congestion::Congestion;
+use crate::link::INITIAL_STREAMS;
 use crate::reset_key::ResetKey;
 
 /// The ALPN protocol. Clients with another protocol or version are rejected.
 const ALPN: &[u8] = b"chitchat/1";
-/// Number of streams that a peer may have open, each with one message. Three quarters of them carry
-/// 3 MiB in messages of 64 KiB, so fewer would slow down transfers on long links. More would let a
-/// peer tie up more memory with unfinished messages.
-pub(crate) const MAX_STREAMS: u32 = 64;
 /// The flow control window, in bytes, shared by all streams of a connection. It is twice the limit
 /// on bulk, so that half of it stays free for gossip. A larger one would only let a peer fill more
 /// memory with unread bytes.
@@ -28,12 +25,8 @@ const WINDOW: u32 = 8 << 20;
 /// default settings; with much less, such a message would wait a round trip for each window. It is
 /// an eighth of `WINDOW`, so that one unread stream cannot block the others.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Bytes of datagrams that wait to be sent: room for a burst of some 400 full ones. While it is
-/// full, all short messages wait in the send queue. A much larger buffer would hold more stale
-/// gossip, outside the limits of that queue.
-const DATAGRAM_SEND_BUFFER: usize = 512 << 10;
-/// Buffer for datagrams that wait to be read. Beyond it, the oldest are dropped, which gossip
-/// tolerates. An empty datagram counts 32 bytes, but keeps its whole packet in memory, so this may
+/// Buffer for the datagrams of earlier releases that wait to be read. Beyond it, the oldest are
+/// dropped. An empty datagram counts 32 bytes, but keeps its whole packet in memory, so this may
 /// take up to 6 MB.
 const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// Round-trip time before the first measurement. With quinn's default, the first retransmission
@@ -158,7 +151,7 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
 
     let mut transport = TransportConfig::default();
     transport
-        .max_concurrent_uni_streams(VarInt::from_u32(MAX_STREAMS))
+        .max_concurrent_uni_streams(VarInt::from_u32(INITIAL_STREAMS))
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(WINDOW))
@@ -166,7 +159,6 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         // Otherwise a stream that has begun would yield to no other, whatever their priorities.
         .send_fairness(true)
         .datagram_receive_buffer_size(Some(DATAGRAM_RECEIVE_BUFFER))
-        .datagram_send_buffer_size(DATAGRAM_SEND_BUFFER)
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle))))
         .keep_alive_interval(keep_alive)
         // An idle connection must cost nothing, and probing costs 11 KB for each new one.

@@ -25,6 +25,7 @@ mod peer_limits;
 mod possession;
 mod processes;
 mod quic_limits;
+mod quic_loss;
 mod quic_node;
 mod revoked_relay;
 mod routers;

@@ -1,6 +1,7 @@
 //! The limits that the threat model states for QUIC, as a client on a real socket sees them.
 //!
-//! A message is either a datagram, or a stream that starts with the message's length.
+//! A message is either a stream that starts with the message's length, or a datagram, as earlier
+//! releases send.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -13,6 +14,7 @@ use chitchat::tls::ClusterCa;
 use chitchat::transport::{Transport, TransportSender as _};
 use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::wait::{soon, until};
+use chitchat_tests::net::{LinkProfile, UdpRelay};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connecting, Connection, Endpoint, SendStream, TransportConfig};
 use tokio::net::UdpSocket;
@@ -105,19 +107,48 @@ async fn flood(server: &Server, send: impl AsyncFn()) {
 }
 
 #[test]
-fn a_member_gets_64_streams_and_8_mib_of_buffers() {
+fn a_member_starts_with_32_streams_and_8_mib_of_buffers() {
     in_virtual_time(async {
         let (_server, client) = Server::with_client().await;
         assert!(immediately(client.open_bi()).is_none());
 
         let open_stream = || immediately(client.open_uni()).map(Result::unwrap);
         let mut streams: Vec<_> = std::iter::from_fn(open_stream).collect();
-        assert_eq!(streams.len(), 64);
+        assert_eq!(streams.len(), 32);
 
         let data = vec![0; MIB];
         let written = streams.iter_mut().filter_map(|stream| immediately(stream.write(&data)));
         assert_eq!(written.map(Result::unwrap).sum::<usize>(), 8 * MIB);
     });
+}
+
+/// Returns how many streams a client can open after it has sent `count` messages, one per `period`,
+/// with a round trip of 200 ms.
+async fn streams_after(count: u64, period: Duration) -> usize {
+    let server = Server::start(QuicConfig::default()).await;
+    let link = LinkProfile { delay: Duration::from_millis(100), ..LinkProfile::default() };
+    let relay = UdpRelay::new(server.addr(), link, 0).await.unwrap();
+    let client = server.dial_as_member(relay.addr()).await.unwrap();
+
+    for _ in 0..count {
+        send_stream(&client, 100).await;
+        sleep(period).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(server.messages_read(), count);
+
+    let open_stream = || immediately(client.open_uni()).map(Result::unwrap);
+    std::iter::from_fn(open_stream).collect::<Vec<_>>().len()
+}
+
+/// quinn keeps memory for each stream that it has allowed.
+#[tokio::test(start_paused = true)]
+async fn the_limit_on_streams_grows_only_on_demand_and_to_at_most_256() {
+    let after_gossip = streams_after(100, Duration::from_millis(250)).await;
+    assert!(after_gossip <= 32, "{after_gossip}");
+
+    let after_flood = streams_after(1_200, Duration::ZERO).await;
+    assert!((200..=256).contains(&after_flood), "{after_flood}");
 }
 
 #[test]

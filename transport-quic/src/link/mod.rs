@@ -4,11 +4,13 @@
 //! acknowledgement from the peer counts as an answer.
 
 mod drive;
+mod flush;
 mod read;
+mod stream_limit;
 mod write;
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chitchat_transport::canonical;
@@ -18,8 +20,10 @@ use quinn::Connection;
 
 use crate::code::varint;
 use crate::congestion::acknowledgements;
+use crate::link::flush::Flush;
 
 pub(crate) use drive::drive;
+pub(crate) use stream_limit::INITIAL_STREAMS;
 
 pub(crate) type QuicLink<'a, W> = PartLink<'a, W, QuicWire>;
 
@@ -27,24 +31,14 @@ pub(crate) type QuicLink<'a, W> = PartLink<'a, W, QuicWire>;
 #[derive(Debug)]
 pub(crate) struct QuicWire {
     connection: Connection,
-    /// Streams of this node that are not acknowledged yet, plus one while messages are being taken
-    /// from the queue.
-    in_flight: AtomicUsize,
+    flush: Flush,
     /// The value of [`acknowledgements`] when the first unanswered message was sent.
     acknowledged_before: AtomicU64,
-    /// Free space in quinn's datagram buffer when it is empty.
-    empty_buffer_space: usize,
 }
 
 impl QuicWire {
     pub(crate) fn new(connection: Connection) -> Self {
-        Self {
-            // Less than configured, because quinn also counts overhead.
-            empty_buffer_space: connection.datagram_send_buffer_space(),
-            connection,
-            in_flight: AtomicUsize::new(0),
-            acknowledged_before: AtomicU64::new(0),
-        }
+        Self { connection, flush: Flush::default(), acknowledged_before: AtomicU64::new(0) }
     }
 
     #[cfg(test)]
@@ -58,10 +52,8 @@ impl Wire for QuicWire {
         canonical(self.connection.remote_address())
     }
 
-    /// Returns whether everything has been sent, and all streams have been acknowledged.
     fn is_flushed(&self) -> bool {
-        self.in_flight.load(Ordering::Relaxed) == 0
-            && self.connection.datagram_send_buffer_space() >= self.empty_buffer_space
+        self.flush.is_complete(&self.connection)
     }
 
     fn is_multiplexed(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Sends a message on its own stream.
 
 use bytes::Bytes;
-use quinn::{Connection, SendStream};
+use quinn::SendStream;
 
 use crate::code::STREAM_CUT;
 
@@ -23,10 +23,9 @@ impl Drop for CutOnDrop {
 /// Sends a message with a length prefix, and waits until all of it is acknowledged.
 ///
 /// Returns `false` if the connection closed, or the peer rejected the message.
-pub(super) async fn send_message(connection: Connection, message: Bytes, priority: i32) -> bool {
-    let Ok(len) = u32::try_from(message.len()) else { return false };
-    let Ok(stream) = connection.open_uni().await else { return false };
+pub(super) async fn send_message(stream: SendStream, message: Bytes, priority: i32) -> bool {
     let mut stream = CutOnDrop { stream, complete: false };
+    let Ok(len) = u32::try_from(message.len()) else { return false };
 
     let mut chunks = [Bytes::copy_from_slice(&len.to_be_bytes()), message];
     let Ok(()) = stream.stream.set_priority(priority) else { return false };

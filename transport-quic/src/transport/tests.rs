@@ -83,7 +83,7 @@ async fn pair() -> (End, End) {
 async fn a_connection_on_which_nothing_waits_is_flushed() {
     tokio::spawn(pace());
     let (a, mut b) = pair().await;
-    a.send(&b.to("b"), b"a datagram");
+    a.send(&b.to("b"), b"a small one");
     b.message().await;
     a.send(&b.to("b"), &[0; 20_000]);
     b.message().await;
@@ -447,10 +447,12 @@ fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
 #[test]
 fn a_peer_that_closes_gets_no_more_messages_through_than_its_rate_allows() {
     let (runs, stands, a, b) = pair_apart();
+    // Streams would wait for the peer, but an earlier release sends datagrams.
+    let connection = a.hub.connections().of_node("b").unwrap().wire.connection().clone();
     for _ in 0..3_500 {
-        a.send(&b.to("b"), b"m");
+        connection.send_datagram(Bytes::from_static(b"m")).unwrap();
     }
-    runs.block_on(until("quinn has them", || a.sender.stats().send_queue_bytes == 0));
+    runs.block_on(until("they are sent", || connection.stats().frame_tx.datagram == 3_500));
     runs.block_on(a.sender.close());
     let elapsed = stands.block_on(async {
         let begin = Instant::now();

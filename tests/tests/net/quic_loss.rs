@@ -1,0 +1,282 @@
+//! The QUIC transport on links that lose packets, in virtual time.
+//!
+//! The simulation assumes that a connection retransmits every message. These tests check that the
+//! real transport does, and that retransmissions do no harm.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chitchat::quic::QuicTransport;
+use chitchat::tls::ClusterCa;
+use chitchat::transport::connections::ConnectionSender;
+use chitchat::transport::{
+    Destination, Inbound, Inbox, OpenOptions, Transport as _, TransportReceiver as _,
+    TransportSender as _,
+};
+use chitchat::{ChitchatHandle, Event};
+use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::wait::{soon, until};
+use chitchat_tests::net::{LinkProfile, UdpRelay};
+use tokio::time::{Instant, sleep};
+
+use crate::secure::harness::{CLUSTER, config, identity};
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn link(round_trip_ms: u32, loss: f64) -> LinkProfile {
+    LinkProfile { delay: MS * round_trip_ms / 2, loss, ..LinkProfile::default() }
+}
+
+/// A connection through a relay, on which one transport sends numbered messages to another.
+struct Pair {
+    sender: ConnectionSender,
+    to: Destination,
+    relay: UdpRelay,
+    receiver: ConnectionSender,
+    inbox: Inbox,
+    _sender_inbox: Inbox,
+}
+
+impl Pair {
+    async fn connect(link: LinkProfile, seed: u64) -> Pair {
+        crate::provide_descriptors();
+        let ca = ClusterCa::generate(CLUSTER).unwrap();
+        let open = |name| {
+            let options = OpenOptions::new(CLUSTER, name, vec![([127, 0, 0, 1], 0).into()]);
+            QuicTransport::new(identity(&ca, name)).open(options)
+        };
+        let (sender, _sender_inbox) = open("a").await.unwrap();
+        let (receiver, inbox) = open("b").await.unwrap();
+
+        let lossless = LinkProfile { loss: 0.0, ..link };
+        let relay = UdpRelay::new(receiver.local_addrs()[0], lossless, seed).await.unwrap();
+        let to = Destination::node("b", [relay.addr()]);
+        let mut pair = Pair { sender, to, relay, receiver, inbox, _sender_inbox };
+        pair.send(0, 4);
+        pair.receive().await;
+        sleep(link.delay * 4).await;
+
+        pair.relay.set_profile(link);
+        pair
+    }
+
+    fn send(&self, number: u32, len: usize) {
+        let mut message = vec![0; len];
+        message[..4].copy_from_slice(&number.to_be_bytes());
+        self.sender.send(&self.to, Bytes::from(message)).unwrap();
+    }
+
+    /// Returns the number of the next message.
+    async fn receive(&mut self) -> u32 {
+        loop {
+            if let Some(Inbound::Message(message)) = soon("a message", self.inbox.recv()).await {
+                return u32::from_be_bytes(message.bytes[..4].try_into().unwrap());
+            }
+        }
+    }
+
+    /// Sends a small message, and returns how long it takes to arrive. Others are discarded.
+    async fn latency(&mut self, number: u32) -> Duration {
+        let sent_at = Instant::now();
+        self.send(number, 200);
+        while self.receive().await != number {}
+        sent_at.elapsed()
+    }
+
+    /// Returns how long a message of this length takes to arrive.
+    async fn transfer(&mut self, len: usize) -> Duration {
+        let sent_at = Instant::now();
+        self.send(u32::MAX, len);
+        while self.receive().await != u32::MAX {}
+        sent_at.elapsed()
+    }
+
+    /// Sends small messages at a steady rate.
+    async fn send_for(&self, duration: Duration, period: Duration) {
+        let begin = Instant::now();
+        while begin.elapsed() < duration {
+            self.send(0, 200);
+            sleep(period).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_accepted_message_arrives_while_its_connection_lasts() {
+    const LENS: [usize; 7] = [4, 100, 1_100, 1_300, 300, 5_000, 20_000];
+
+    for seed in 0..quick_or_full(1, 8) {
+        let mut pair = Pair::connect(link(50, 0.1), seed).await;
+        // The bursts are larger than the peer's limit on streams.
+        for (number, len) in (0..210).zip(LENS.into_iter().cycle()) {
+            pair.send(number, len);
+            if number % 70 == 0 {
+                sleep(SECOND).await;
+            }
+        }
+
+        let mut missing: BTreeSet<u32> = (0..210).collect();
+        while !missing.is_empty() {
+            let number = pair.receive().await;
+            assert!(missing.remove(&number), "seed {seed}: {number} has arrived twice");
+        }
+        assert_eq!(pair.sender.stats().connections_opened, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn past_outages_do_not_slow_down_a_large_message() {
+    let working = link(100, 0.0);
+    let on_new_connection = Pair::connect(working, 0).await.transfer(300_000).await;
+
+    // The second rate keeps several packets in flight at all times.
+    for period in [MS * 250, MS * 20] {
+        let mut pair = Pair::connect(working, 0).await;
+        for _ in 0..4 {
+            pair.relay.set_profile(link(100, 1.0));
+            pair.send_for(SECOND, period).await;
+            pair.relay.set_profile(working);
+            pair.send_for(SECOND * 2, period).await;
+        }
+        pair.send_for(SECOND * 8, period).await;
+
+        let took = pair.transfer(300_000).await;
+
+        assert_eq!(pair.sender.stats().connections_opened, 1);
+        assert!(took <= on_new_connection + MS * 50, "{took:?} instead of {on_new_connection:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
+    // A transfer consists of bulk, or on a slow link of a window of smaller parts.
+    for (parts, len) in [(100, 20_000), (20, 16_000)] {
+        let slow = LinkProfile { rate: Some(300_000), buffer: 12_000, ..link(300, 0.02) };
+        let mut pair = Pair::connect(slow, 1).await;
+        (0..parts).for_each(|_| pair.send(0, len));
+        sleep(SECOND * 2).await;
+
+        for number in 1..=5 {
+            // This allows for the link's queue, and for one retransmission.
+            let latency = pair.latency(number).await;
+            assert!(latency < SECOND * 2, "{parts} parts, message {number}: {latency:?}");
+        }
+        assert!(pair.receiver.stats().messages_received < parts, "the transfer is still running");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_small_messages_do_not_queue_up_on_a_long_link() {
+    let mut pair = Pair::connect(link(1_500, 0.0), 0).await;
+
+    // A node pushes at most 80 changes per second.
+    pair.send_for(SECOND * 12, MS * 12).await;
+
+    let latency = pair.latency(1).await;
+    assert!(latency < MS * 800, "{latency:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backlog_of_an_outage_does_not_delay_current_messages() {
+    let working = link(100, 0.0);
+    let mut pair = Pair::connect(working, 0).await;
+    pair.relay.set_profile(link(100, 1.0));
+    pair.send_for(SECOND * 2, MS * 100).await;
+    pair.relay.set_profile(working);
+
+    let latency = pair.latency(1).await;
+
+    assert!(latency < MS * 60, "{latency:?}");
+    until("the backlog arrives", || pair.receiver.stats().messages_received == 22).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_above_its_message_rate_is_slowed_down_and_loses_nothing() {
+    let count = quick_or_full(3_000, 6_000);
+    let mut pair = Pair::connect(link(2, 0.0), 0).await;
+    (0..count).for_each(|number| pair.send(number, 100));
+
+    let mut missing: BTreeSet<u32> = (0..count).collect();
+    while !missing.is_empty() {
+        missing.remove(&pair.receive().await);
+    }
+
+    assert_eq!(pair.sender.stats().connections_opened, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_peer_does_not_hold_up_the_shutdown() {
+    // The peer has just died, or so long ago that the messages have used up all streams.
+    for (silence, period) in [(MS * 100, MS * 20), (SECOND * 2, MS * 500), (SECOND * 2, MS * 20)] {
+        let pair = Pair::connect(link(50, 0.0), 0).await;
+        pair.relay.set_profile(link(50, 1.0));
+        pair.send_for(silence, period).await;
+        pair.send(1, 200);
+
+        let begin = Instant::now();
+        pair.sender.close().await;
+
+        // The close itself is repeated for 300 ms.
+        assert!(begin.elapsed() < MS * 330, "{silence:?}, {period:?}: {:?}", begin.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_just_before_the_shutdown_is_delivered() {
+    for (count, len) in [(1, 100), (10, 1_100), (60, 1_000), (100, 10)] {
+        let mut pair = Pair::connect(link(100, 0.0), 0).await;
+        (0..count).for_each(|number| pair.send(number, len));
+
+        pair.sender.close().await;
+
+        for _ in 0..count {
+            pair.receive().await;
+        }
+    }
+}
+
+/// Starts nodes that are only reachable through their relays.
+async fn cluster(names: &[&str], link: LinkProfile, seed: u64) -> Vec<(ChitchatHandle, UdpRelay)> {
+    let ca = ClusterCa::generate(CLUSTER).unwrap();
+    let mut nodes: Vec<(ChitchatHandle, UdpRelay)> = Vec::new();
+    for (seed, name) in (seed * 100..).zip(names) {
+        let relay = UdpRelay::new(([127, 0, 0, 1], 0).into(), link, seed).await.unwrap();
+        let first = nodes.first().map_or(relay.addr(), |(_, relay)| relay.addr());
+        let config = config(name).advertise([relay.addr()]).seeds([first]).random_seed(seed);
+        let config = config.gossip_interval(MS * 500).build().unwrap();
+        let node = chitchat::spawn(config, QuicTransport::new(identity(&ca, name))).await.unwrap();
+        relay.set_target(node.local_addrs()[0]);
+        nodes.push((node, relay));
+    }
+
+    let sees_all = |node: &ChitchatHandle| node.snapshot().live_nodes().count() == names.len();
+    until("all see all", || nodes.iter().all(|(node, _)| sees_all(node))).await;
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn gossip_that_an_outage_has_delayed_revives_no_node_and_is_not_rejected() {
+    let working = link(50, 0.0);
+    for seed in 0..quick_or_full(2, 10) {
+        let mut nodes = cluster(&["a", "b", "c", "d"], working, seed).await;
+        sleep(SECOND * 15).await;
+        let streams: Vec<_> = nodes[..3].iter().map(|(node, _)| node.events().1).collect();
+
+        // The last heartbeats of "d" wait in connections among the others, until those time out.
+        nodes[..3].iter().for_each(|(_, relay)| relay.set_profile(link(50, 1.0)));
+        sleep(MS * 600).await;
+        drop(nodes.pop());
+        sleep(MS * (1_000 + 200 * u32::try_from(seed).unwrap())).await;
+        nodes.iter().for_each(|(_, relay)| relay.set_profile(working));
+        sleep(SECOND * 15).await;
+
+        for ((node, _), mut events) in nodes.iter().zip(streams) {
+            let events: Vec<_> = std::iter::from_fn(|| events.try_next()).collect();
+            let is_crash = matches!(&events[..], [Ok(Event::Failed { id })] if &*id.node_id == "d");
+            assert!(is_crash, "seed {seed}: {events:?}");
+            assert_eq!(node.stats().protocol.rejected_unsolicited, 0, "seed {seed}");
+        }
+    }
+}
