@@ -260,17 +260,20 @@ impl Driver {
 
     fn deliver_message(&mut self, message: InboundMessage) -> Result<(), CloseReason> {
         let is_multiplexed = message.is_multiplexed();
+        let has_temporary_port = message.__has_temporary_port;
         let path = Path { remote: message.from.remote(), handle: message.from.token() };
         let origin = Origin { path, peer: message.peer.map(NodeId::new) };
         tracing::trace!(remote = %path.remote, len = message.bytes.len(), "received");
 
         let mut core = self.shared.core()?;
         let now = self.shared.clock.now();
-        if is_multiplexed {
-            core.node.handle_multiplexed_message(&origin, &message.bytes, now);
-        } else {
-            core.node.handle_message(&origin, &message.bytes, now);
-        }
+        core.node.__handle_message(
+            &origin,
+            &message.bytes,
+            is_multiplexed,
+            has_temporary_port,
+            now,
+        );
         Ok(())
     }
 

@@ -70,7 +70,11 @@ impl Sim {
         let path = Path { remote: from, handle: 0 };
         let checks = || self.ca.as_ref().map_or(0, |ca| ca.checks());
         let before = checks();
-        node.__handle_message(&Origin { path, peer }, bytes, self.links.is_multiplexed, clock);
+        if self.links.is_multiplexed {
+            node.handle_multiplexed_message(&Origin { path, peer }, bytes, clock);
+        } else {
+            node.handle_message(&Origin { path, peer }, bytes, clock);
+        }
         self.charge(host, Work { messages: 1, signatures: checks() - before, handshakes: 0 });
         self.after(host);
     }

@@ -56,13 +56,17 @@ pub struct InboundMessage {
     /// See [`is_multiplexed`](Self::is_multiplexed). Not part of the API.
     #[doc(hidden)]
     pub __is_multiplexed: bool,
+    /// Whether the sender sees this node at the port of a [fresh
+    /// dial](crate::Destination::wants_fresh_dial), on which it does not listen. Not part of the API.
+    #[doc(hidden)]
+    pub __has_temporary_port: bool,
 }
 
 impl InboundMessage {
     /// Creates a message from an unverified sender.
     #[must_use]
     pub fn new(bytes: Bytes, from: ReplyPath) -> Self {
-        Self { bytes, from, peer: None, __is_multiplexed: false }
+        Self { bytes, from, peer: None, __is_multiplexed: false, __has_temporary_port: false }
     }
 
     /// Marks the sender as authenticated, with the node id `peer`.

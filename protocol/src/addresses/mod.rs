@@ -106,7 +106,7 @@ pub(crate) struct Reply<'a> {
     pub(crate) sent_to: Option<SocketAddr>,
     /// The address at which the peer sees this node.
     pub(crate) seen: SocketAddr,
-    /// The request may have left from a port at which this node does not listen.
+    /// The request has left from a port at which this node does not listen.
     pub(crate) has_temporary_port: bool,
     /// `seen` is a seed address that leads to another node.
     pub(crate) sees_foreign_seed: bool,

@@ -65,6 +65,42 @@ fn groups_behind_a_balancer_merge_over_tcp() {
     groups_behind_a_balancer_merge("tcp-tls");
 }
 
+/// Returns the addresses that a QUIC node behind NAT advertises, if its seed starts late, and drops
+/// the datagrams whose source port matches `dropped`.
+///
+/// The listening port is translated to 40000, and any other to 50000 or above.
+fn advertised_to_a_late_seed(dropped: &str) -> Option<Vec<String>> {
+    let mut network = Network::new()?;
+    let starter = Starter::new("quic");
+    let hosts = [network.host("a", &["10.77.0.1"]), network.host("b", &["10.77.0.2"])];
+    let translate = format!(
+        "udp sport {dropped} drop; udp sport 7280 snat ip to 10.77.9.9:40000; \
+         meta l4proto udp snat ip to 10.77.9.9:50000-59999"
+    );
+    hosts[0].firewall("type filter hook input priority 0", "meta l4proto udp drop").then_some(())?;
+
+    // After 3 s, the seed counts as silent, and some dials use a temporary port.
+    let b = starter.start(&hosts[1], "b", &[&JOIN[..], &["--interval", "100"]].concat());
+    until("the seed is silent", &[&b], || b.stats()["protocol"]["rounds"].as_u64() > Some(40));
+    let a = starter.start(&hosts[0], "a", &LISTEN);
+    assert!(hosts[0].firewall("type nat hook input priority 100", &translate));
+
+    until("it advertises an address", &[&a, &b], || !a.addrs_of("b").is_empty());
+    Some(a.addrs_of("b"))
+}
+
+#[test]
+fn a_node_behind_nat_advertises_its_translated_port_although_its_seed_was_silent() {
+    let Some(advertised) = advertised_to_a_late_seed("!= 7280") else { return };
+    assert_eq!(advertised, ["10.77.9.9:40000"]);
+}
+
+#[test]
+fn a_node_behind_nat_does_not_advertise_a_temporary_port() {
+    let Some(advertised) = advertised_to_a_late_seed("7280") else { return };
+    assert_eq!(advertised, ["10.77.9.9:7280"]);
+}
+
 #[test]
 fn replies_over_udp_pass_a_firewall_whichever_address_was_asked() {
     let Some(mut network) = Network::new() else { return };

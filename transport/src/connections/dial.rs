@@ -73,8 +73,8 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
     if let Some(dropped) = redirected {
         // The new connection is dropped, so that it does not replace one that works.
         hub.sink.counters.dropped_sending.add(dropped as u64);
-    } else if let Some(link) = hub.add_link(established, Some(&peer), begun.elapsed()) {
-        temporary::mark(&link);
+    } else {
+        hub.add_marked_link(established, Some(&peer), begun.elapsed(), temporary::mark);
     }
 }
 

@@ -36,6 +36,10 @@ pub(super) fn mark<W>(link: &Link<W>) {
     *lock(&link.review) = Some(Review { due: Instant::now() + EXPLORE_FOR, was_kept: false });
 }
 
+pub(super) fn is_marked<W>(link: &Link<W>) -> bool {
+    review_of(link).is_some()
+}
+
 fn review_of<W>(link: &Link<W>) -> Option<Review> {
     *lock(&link.review)
 }

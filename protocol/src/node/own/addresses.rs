@@ -62,9 +62,8 @@ impl Node {
         from: SocketAddr,
         sent_to: Option<SocketAddr>,
         seen: SocketAddr,
+        has_temporary_port: bool,
     ) {
-        self.record_seen_port(peer, sent_to, canonical(seen));
-        let has_temporary_port = self.may_see_temporary_port(peer, canonical(seen));
         let sees_foreign_seed =
             self.seeds.is_foreign(&canonical(seen), &self.config.node_id, &self.members);
         let sees_looping_seed = self.seeds.seems_proxy(&canonical(seen));

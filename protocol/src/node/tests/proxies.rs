@@ -65,7 +65,7 @@ fn a_seed_address_is_advertised_only_until_it_turns_out_to_be_a_balancer() {
 
         // So far, this could be a gateway that forwards a port.
         node.record_loop(seed, "10.0.1.1:40000".parse().unwrap(), now);
-        node.record_own_address("web-1.prod", peer, None, seed);
+        node.record_own_address("web-1.prod", peer, None, seed, false);
         assert_eq!(node.own.addresses.advertised(), [seed]);
 
         if has_other_replied {
@@ -73,7 +73,7 @@ fn a_seed_address_is_advertised_only_until_it_turns_out_to_be_a_balancer() {
         } else {
             node.record_loop(seed, own, now);
         }
-        node.record_own_address("web-1.prod", peer, None, seed);
+        node.record_own_address("web-1.prod", peer, None, seed, false);
         assert_eq!(node.own.addresses.advertised(), [own]);
     }
 }
@@ -91,14 +91,14 @@ fn a_public_address_behind_one_to_one_nat_is_not_mistaken_for_a_balancer() {
     for [seed, peer, expected] in cases.map(|case| case.map(addr)) {
         for has_other_replied in [true, false] {
             let mut node = wildcard_node(seed);
-            node.record_own_address("web-1.prod", peer, None, addr(own));
+            node.record_own_address("web-1.prod", peer, None, addr(own), false);
             if has_other_replied {
                 node.seeds.record_reply(seed, "web-2.prod");
             } else {
                 node.record_loop(seed, addr(own), Timestamp::ZERO);
             }
 
-            node.record_own_address("web-1.prod", peer, None, seed);
+            node.record_own_address("web-1.prod", peer, None, seed, false);
             let expected = if has_other_replied { addr(own) } else { expected };
             assert_eq!(node.own.addresses.advertised(), [expected], "{seed}, seen by {peer}");
         }
@@ -113,7 +113,7 @@ fn the_address_of_a_departed_seed_can_move_to_this_node() {
     let seed = net.hosts[0].addr;
     net.node_mut(1).own.addresses = wildcard_node(seed).own.addresses;
     let advertises_seed = |net: &mut Net| {
-        net.node_mut(1).record_own_address("node-2", addr("10.0.0.3:7280"), None, seed);
+        net.node_mut(1).record_own_address("node-2", addr("10.0.0.3:7280"), None, seed, false);
         net.node(1).own.addresses.advertised() == [seed]
     };
     assert!(!advertises_seed(&mut net));

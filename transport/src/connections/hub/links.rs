@@ -18,7 +18,7 @@ use crate::connections::protocol::{End, Established, Protocol, Wire as _};
 use crate::connections::queue::SendQueue;
 use crate::connections::tasks::log_panic;
 use crate::connections::waiting::Peer;
-use crate::connections::{fallback, families};
+use crate::connections::{fallback, families, temporary};
 use crate::{Destination, InboundMessage, UnreachableReason};
 
 /// A dial also counts as failed if the peer ends the connection within this time. It equals the
@@ -43,6 +43,17 @@ impl<P: Protocol> Hub<P> {
         reached: Option<&Peer>,
         handshake: Duration,
     ) -> Option<Arc<Link<P::Wire>>> {
+        self.add_marked_link(established, reached, handshake, |_| {})
+    }
+
+    /// Like [`add_link`](Self::add_link), but calls `mark` before any message can arrive.
+    pub(crate) fn add_marked_link(
+        self: &Arc<Self>,
+        established: Established<P>,
+        reached: Option<&Peer>,
+        handshake: Duration,
+        mark: fn(&Link<P::Wire>),
+    ) -> Option<Arc<Link<P::Wire>>> {
         let Established { node, dialled, wire, stream } = established;
         let buckets = self.rate_limits.of(node.node_id());
 
@@ -64,6 +75,7 @@ impl<P: Protocol> Hub<P> {
             bucket: buckets.bucket,
         };
         let link = Arc::new(Link::new(parts, node, dialled, wire));
+        mark(&link);
         link.failover.monitor().note_handshake(handshake);
         if dialled.is_some() {
             link.round_trip.took(handshake);
@@ -135,6 +147,7 @@ impl<P: Protocol> Hub<P> {
         let mut message = InboundMessage::new(message, link.reply_path());
         message.peer = link.node.verified_node_id().cloned();
         message.__is_multiplexed = link.wire.__is_multiplexed();
+        message.__has_temporary_port = temporary::is_marked(link);
         if let Some(inbox) = &link.inbox {
             self.sink.deliver_by(inbox, message);
         }

@@ -87,7 +87,7 @@ impl Node {
                 self.seeds.proxies.insert(addr);
             }
 
-            self.seeds.search.record_loop(addr, &self.config.node_id);
+            self.seeds.search.record_loop(addr);
             self.continue_trial(addr, asked_at);
 
             // Add jitter, because a round-robin balancer could keep routing nodes to themselves if
