@@ -38,7 +38,7 @@ pub(crate) struct Rejections {
     last: Mutex<BTreeMap<Cause, (Instant, String)>>,
     /// The last seed that had no time for a handshake.
     busy_seed: Mutex<Option<(Instant, SocketAddr)>>,
-    /// The last failure of a seed that came with its own remedy, after a semicolon.
+    /// The last stalled handshake with a seed, as a text that includes the remedy.
     seed_failure: Mutex<Option<(Instant, String)>>,
 }
 
@@ -92,7 +92,7 @@ impl Rejections {
             UnreachableReason::Busy => {
                 *self.busy_seed.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, addr));
             }
-            UnreachableReason::Other(reason) if reason.contains("; ") => {
+            UnreachableReason::HandshakeStalled => {
                 *self.seed_failure.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some((now, format!("at {addr}, {reason}")));
             }
@@ -147,4 +147,27 @@ fn classify(notice: OperatorNotice) -> Option<(Cause, String)> {
         }
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use chitchat::ChitchatConfig;
+    use chitchat::transport::memory::MemoryNetwork;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connectors_error_is_not_mistaken_for_a_remedy() {
+        let config = ChitchatConfig::builder("test", "a").listen(["10.0.0.1:7280"]).build();
+        let node = chitchat::spawn(config.unwrap(), MemoryNetwork::new(1).transport()).await;
+        let rejections = Rejections::follow(&node.unwrap());
+        let seed = SocketAddr::from(([10, 0, 0, 2], 7280));
+
+        let error = UnreachableReason::Other("status 502, text/html; charset=utf-8".into());
+        rejections.record_unreachable_seed(seed, &error);
+        assert_eq!(rejections.seed_failure(), None);
+
+        rejections.record_unreachable_seed(seed, &UnreachableReason::HandshakeStalled);
+        assert!(rejections.seed_failure().is_some());
+    }
 }

@@ -473,14 +473,6 @@ pub(crate) fn write_report(
         Report::Unreachable { addr, reason: UnreachableReason::Busy, .. } => tracing::warn!(
             %addr, suppressed, "seed is busy: waiting for a turn; if this lasts, give it more CPU time"
         ),
-        // This reason has its own advice, after a semicolon.
-        Report::Unreachable { addr, reason: UnreachableReason::Other(reason), .. }
-            if reason.contains("; ") =>
-        {
-            tracing::warn!(
-                %addr, %reason, suppressed, "seed is unreachable: retrying until one responds"
-            );
-        }
         Report::Unreachable { addr, reason, .. } => tracing::warn!(
             %addr, %reason, suppressed,
             firewall_must_allow = ip_protocol.map(|name| format!("{name} port {}", addr.port())),
@@ -580,6 +572,22 @@ mod tests {
             let (_, line) = log.take().remove(0);
             assert_eq!(line.contains("UDP is blocked"), has_hint, "{line}");
             assert_eq!(line.contains("same transport"), has_hint, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_line_about_a_seed_names_its_port_whatever_the_text_of_the_reason() {
+        let log = Log::start("chitchat", tracing::Level::INFO);
+        let addr = ([10, 0, 0, 1], 7280).into();
+        let mut tcp = TransportStats::default();
+        tcp.ip_protocol = Some("TCP".into());
+
+        for reason in [UnreachableReason::HandshakeStalled, UnreachableReason::Other("a; b".into())]
+        {
+            write_report(&Report::Unreachable { node_id: None, addr, reason }, &tcp, None, 0);
+
+            let (_, line) = log.take().remove(0);
+            assert!(line.contains(r#"firewall_must_allow="TCP port 7280""#), "{line}");
         }
     }
 }

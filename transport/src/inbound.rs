@@ -238,6 +238,11 @@ pub enum UnreachableReason {
     Other(Arc<str>),
     /// The peer is too busy for a handshake, and will be dialled again within 8 s.
     Busy,
+    /// The address has responded, but the handshake did not finish in time.
+    ///
+    /// The cause may be a firewall that inspects TLS or drops large packets, a congested link, or a
+    /// paused peer.
+    HandshakeStalled,
 }
 
 impl fmt::Display for UnreachableReason {
@@ -251,6 +256,10 @@ impl fmt::Display for UnreachableReason {
             Self::ConnectionLost => "connection lost",
             Self::Other(words) => words,
             Self::Busy => "too busy for a handshake",
+            Self::HandshakeStalled => {
+                "the port is open, but the handshake stalled; check for a firewall that inspects \
+                 TLS or drops large packets, a congested link, or a paused peer"
+            }
         })
     }
 }

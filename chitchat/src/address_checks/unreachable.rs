@@ -90,12 +90,9 @@ impl Unreachable {
                 return;
             }
             Report::Unreachable { node_id: Some(node_id), addr, reason } => {
+                // A paused or congested member causes a timeout or a stalled handshake instead.
                 let has_answered = matches!(reason, Rejected | Other(_));
-                // A paused or congested member causes this, like a timeout.
-                let has_stalled =
-                    matches!(reason, Other(text) if text.contains("handshake stalled"));
-                let severity =
-                    if has_answered && !has_stalled { Severity::Warning } else { Severity::Info };
+                let severity = if has_answered { Severity::Warning } else { Severity::Info };
                 (node_id, addr, reason.to_string(), severity)
             }
             // These have warnings of their own.

@@ -36,10 +36,6 @@ use crate::{Report, UnreachableReason};
 pub(crate) use attempts::{Attempts, Owner};
 use attempts::{NodeDial, Prospect};
 
-/// Why a dial has failed that got a response, but no handshake.
-pub(crate) const STALLED: &str = "the port is open, but the handshake stalled; check for a firewall \
-    that inspects TLS or drops large packets, a congested link, or a paused peer";
-
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
 pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
@@ -173,7 +169,7 @@ pub(crate) async fn attempt<P: Protocol>(
         Err(ConnectError::Gone | ConnectError::Unreachable(UnreachableReason::TimedOut))
             if attempt.has_stalled() =>
         {
-            Err(ConnectError::Unreachable(UnreachableReason::Other(STALLED.into())))
+            Err(ConnectError::Unreachable(UnreachableReason::HandshakeStalled))
         }
         ended => ended,
     }

@@ -24,10 +24,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::UnreachableReason::{Busy, Other, Rejected, TimedOut};
+use crate::UnreachableReason::{Busy, HandshakeStalled, Rejected, TimedOut};
 use crate::connections::ConnectError;
 use crate::connections::answer::Progress;
-use crate::connections::dial::STALLED;
 use crate::connections::fallback::peers::LONGEST_HEAD_START;
 use crate::connections::fallback::refusals::{Refusal, Refusals};
 use crate::connections::part::{ByCarrier, Carrier};
@@ -288,8 +287,7 @@ fn is_final(error: &ConnectError, busy: BusyHistory) -> bool {
 fn more_telling(preferred: ConnectError, fallback: ConnectError) -> ConnectError {
     let rank = |error: &ConnectError| match error {
         ConnectError::Unreachable(Busy) => 3,
-        ConnectError::Malformed => 2,
-        ConnectError::Unreachable(Other(reason)) if **reason == *STALLED => 2,
+        ConnectError::Malformed | ConnectError::Unreachable(HandshakeStalled) => 2,
         ConnectError::Unreachable(TimedOut) | ConnectError::Gone => 1,
         ConnectError::Unreachable(_) => 0,
         _ => 4,
