@@ -146,7 +146,8 @@ struct Rejections {
 
 impl Rejections {
     fn new(notices: NoticeStream, addrs: &BTreeSet<SocketAddr>) -> Rejections {
-        let reason = "no node of this cluster has replied".to_owned();
+        let reason =
+            "no node of this cluster has replied, perhaps because of a firewall".to_owned();
         Rejections { notices, remaining: addrs.clone(), reason }
     }
 
@@ -166,8 +167,7 @@ impl Rejections {
                 }
                 // Keep trying this address, because the peer may only be overloaded.
                 Report::RejectedByPeer { addr, reason, .. } if self.remaining.contains(&addr) => {
-                    self.reason =
-                        format!("the node there rejected this one: {reason}; see its log");
+                    self.reason = format!("the node there rejected this one: {reason}");
                 }
                 _ => {}
             }

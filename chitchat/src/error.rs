@@ -28,7 +28,7 @@ pub enum Error {
     #[error(transparent)]
     BadSeed(Box<ConfigError>),
     /// No node of this cluster was [reached](crate::ChitchatHandle::contact).
-    #[error("cannot reach {address}: {reason}{}", advice(.reason))]
+    #[error("cannot reach {address}: {reason}; check the address and the logs of both nodes")]
     Unreachable {
         /// The address, as it was given.
         address: String,
@@ -38,16 +38,6 @@ pub enum Error {
     /// A [broadcast](crate::ChitchatHandle::broadcast) or its topic exceeds a limit or is invalid.
     #[error(transparent)]
     Broadcast(#[from] crate::BroadcastError),
-}
-
-/// What to do about an unreachable address. Empty if `reason` has its own advice, after a
-/// semicolon.
-fn advice(reason: &str) -> &'static str {
-    if reason.contains("; ") {
-        ""
-    } else {
-        "; check the address, firewalls, and the logs of both nodes"
-    }
 }
 
 impl fmt::Debug for Error {
@@ -209,6 +199,19 @@ impl fmt::Debug for SpawnError {
         match self {
             SpawnError::Open(error) => fmt::Debug::fmt(error, f),
             _ => fmt::Display::fmt(self, f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_for_an_unreachable_address_does_not_depend_on_the_reason() {
+        for reason in ["no reply", "one error; another"] {
+            let error = Error::Unreachable { address: "a:1".into(), reason: reason.into() };
+            assert!(error.to_string().ends_with("the logs of both nodes"), "{error}");
         }
     }
 }
