@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use crate::liveness::Lag;
+use crate::queues::is_recent_exchange;
 use crate::time::Timestamp;
 use crate::tuning::{DEAF_AFTER, Intervals, OUTAGE, QUEUED_AFTER_PAUSE};
 
@@ -58,8 +59,8 @@ impl Connectivity {
     }
 
     /// Returns whether a recent request has been answered, so that this node's link has no long queue.
-    pub(crate) fn is_link_clear(&self, round_trip: Duration, now: Timestamp) -> bool {
-        now.since(self.answered_request) <= OUTAGE.of(self.interval) + round_trip
+    pub(crate) fn has_recent_exchange(&self, distance: Duration, now: Timestamp) -> bool {
+        is_recent_exchange(now.since(self.answered_request), distance, self.interval)
     }
 
     /// Returns the queueing delay of the most recent request that has been answered.

@@ -5,10 +5,9 @@
 
 use std::time::Duration;
 
+use crate::queues::congestion_delay;
 use crate::time::Timestamp;
-use crate::tuning::{
-    CONGESTION_MEMORY, INITIAL_ROUND_TRIP, LONG_QUEUE, MAX_ROUND_TRIP, probe_time,
-};
+use crate::tuning::{CONGESTION_MEMORY, INITIAL_ROUND_TRIP, MAX_ROUND_TRIP};
 
 /// With each sample, the minimum may rise by an eighth plus this amount, so that it adapts when a
 /// path becomes longer.
@@ -66,14 +65,9 @@ impl RoundTrip {
         self.smoothed = Some(smooth(self.smoothed, time));
         self.min = Some(time.min(min + min / 8 + DRIFT));
 
-        // Leave room for jitter, or for a handshake.
-        let usual = if was_connected { min + min / 2 } else { probe_time(min) };
-        let queue = time.saturating_sub(usual).min(MAX_ROUND_TRIP);
-        let is_long = queue > LONG_QUEUE;
-        if is_long {
-            self.congested_until = self.congested_until.max(now + queue * CONGESTION_MEMORY);
-        }
-        is_long
+        let Some(delay) = congestion_delay(time, min, was_connected) else { return false };
+        self.congested_until = self.congested_until.max(now + delay * CONGESTION_MEMORY);
+        true
     }
 }
 

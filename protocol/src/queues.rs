@@ -1,0 +1,62 @@
+//! Tests that infer a queue from the time that replies take.
+//!
+//! Each compares that time with a *distance*, the minimum round-trip time to a peer. They differ in
+//! their margins, because they answer different questions:
+//!
+//! | function | question | rule |
+//! | --- | --- | --- |
+//! | [`congestion_delay`] | Is the path to this peer too busy for large pushes? | N4 |
+//! | [`delay_beyond_distance`] | How much longer will a probe take? | D10 |
+//! | [`is_recent_exchange`] | Do this node's messages still get through in time? | D14 |
+//! | [`rules_out_queued_data`] | Can a reader's data still be waiting on this node's link? | T5 |
+
+use std::time::Duration;
+
+use crate::tuning::{LONG_QUEUE, MAX_ROUND_TRIP, OUTAGE, probe_time, train_time};
+
+/// Returns the queueing delay in a `round_trip` if it is long enough to indicate congestion.
+///
+/// This leaves room for jitter, or for a handshake unless the peer `was_connected`.
+pub(crate) fn congestion_delay(
+    round_trip: Duration,
+    distance: Duration,
+    was_connected: bool,
+) -> Option<Duration> {
+    let usual = if was_connected { distance + distance / 2 } else { probe_time(distance) };
+    let delay = round_trip.saturating_sub(usual).min(MAX_ROUND_TRIP);
+    (delay > LONG_QUEUE).then_some(delay)
+}
+
+/// Returns all of a `round_trip` that the distance does not explain, without any margin.
+///
+/// Unless the peer `was_connected`, that may be a handshake, so the result is zero.
+pub(crate) fn delay_beyond_distance(
+    round_trip: Duration,
+    distance: Duration,
+    was_connected: bool,
+) -> Duration {
+    if was_connected { round_trip.saturating_sub(distance) } else { Duration::ZERO }
+}
+
+/// Returns whether an answered request was sent too recently for a queue that would delay heartbeats.
+///
+/// Unlike a round trip, the `request_age` keeps growing while no replies arrive.
+pub(crate) fn is_recent_exchange(
+    request_age: Duration,
+    distance: Duration,
+    interval: Duration,
+) -> bool {
+    request_age <= OUTAGE.of(interval) + distance
+}
+
+/// Returns whether a `round_trip` to any peer leaves no time for more than one queued train.
+///
+/// The baseline is the distance of the reader. That of the peer may have been measured through the
+/// same queue.
+pub(crate) fn rules_out_queued_data(
+    round_trip: Duration,
+    reader_distance: Duration,
+    interval: Duration,
+) -> bool {
+    round_trip <= reader_distance + train_time(interval)
+}
