@@ -228,7 +228,7 @@ fn on_a_slow_uplink_only_the_leader_continues_unless_it_is_paused() {
 }
 
 #[test]
-fn a_stalled_leader_keeps_its_slot_but_lets_a_waiting_reader_pass() {
+fn a_stopped_leader_keeps_its_slot_but_lets_a_waiting_reader_pass() {
     let mut fixture = Fixture::reserved();
     fixture.wait(2 * INTERVAL);
     fixture.source.record_exchange(Duration::ZERO, |_| Duration::MAX, fixture.now);
@@ -251,7 +251,7 @@ fn no_reader_passes_a_leader_whose_data_may_still_be_queued() {
 }
 
 #[test]
-fn a_stalled_leader_that_resumes_has_the_link_to_itself_again() {
+fn a_stopped_leader_that_resumes_has_the_link_to_itself_again() {
     let mut fixture = Fixture::reserved();
     fixture.wait(2 * INTERVAL);
     fixture.source.record_exchange(Duration::ZERO, |_| Duration::MAX, fixture.now);
