@@ -60,8 +60,8 @@ pub(super) enum Candidate<R> {
 pub(super) struct Recipients<P> {
     /// Those with the largest branches come first.
     pub(super) peers: Vec<P>,
-    /// Whether every branch and every member of the group is covered.
-    pub(super) is_complete: bool,
+    /// Whether the push may miss some nodes, for example because a branch is unreachable (rule N2).
+    pub(super) expects_gaps: bool,
 }
 
 /// A set of peers that needs only one push: a branch, or a single member of the group.
@@ -96,7 +96,7 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
         let group_depth = self.group_depth();
         if depth > group_depth {
             // The sender is in the group, and has served it.
-            return Recipients { peers: Vec::new(), is_complete: true };
+            return Recipients { peers: Vec::new(), expects_gaps: false };
         }
 
         // Find the best `fanout` peers of each subtree. An empty list means that it is unreachable.
@@ -121,10 +121,10 @@ impl<P: Copy, I: Iterator<Item = (Coordinate, P)> + Clone> Tree<I> {
             best.truncate(fanout);
         }
 
-        let is_complete = subtrees.values().all(|best| !best.is_empty());
-        let count = if is_complete { 1 } else { fanout };
+        let expects_gaps = subtrees.values().any(Vec::is_empty);
+        let count = if expects_gaps { fanout } else { 1 };
         let chosen = subtrees.into_values().flat_map(|best| best.into_iter().take(count));
-        Recipients { peers: chosen.map(|(_, peer)| peer).collect(), is_complete }
+        Recipients { peers: chosen.map(|(_, peer)| peer).collect(), expects_gaps }
     }
 
     /// Returns all members of the branch whose relay is at this depth.

@@ -26,7 +26,7 @@ fn spread(all: &[Coordinate], owner: usize, rank: impl Fn(usize, usize) -> usize
     while let Some((sender, depth, hops)) = senders.pop_front() {
         let candidate = |peer| Candidate::Reachable(rank(sender, peer));
         let recipients = tree_of(all, sender).recipients(depth, FANOUT, candidate);
-        assert!(recipients.is_complete);
+        assert!(!recipients.expects_gaps);
         assert!(recipients.peers.len() < GROUP_SIZE + 10, "{recipients:?}");
         for peer in recipients.peers {
             arrivals[peer].push(hops + 1);
@@ -67,15 +67,15 @@ fn a_branch_goes_to_its_best_member_and_one_without_any_is_reported() {
         best
     );
 
-    for (candidate, is_complete) in [(Candidate::Unreachable, false), (Candidate::Served, true)] {
+    for (candidate, expects_gaps) in [(Candidate::Unreachable, true), (Candidate::Served, false)] {
         let of = |peer| if far.contains(&peer) { candidate } else { Candidate::Reachable(()) };
         let recipients = tree.recipients(ROOT, FANOUT, of);
-        assert_eq!(recipients.is_complete, is_complete);
+        assert_eq!(recipients.expects_gaps, expects_gaps);
         assert!(recipients.peers.iter().all(|peer| !far.contains(peer)));
         let in_next = |peer: &&usize| all[0].shared_bits(all[**peer]) == 1;
         let count = recipients.peers.iter().filter(in_next).count();
-        assert_eq!(count, if is_complete { 1 } else { FANOUT });
-        assert!(tree.recipients(1, FANOUT, of).is_complete, "the branch is not its task");
+        assert_eq!(count, if expects_gaps { FANOUT } else { 1 });
+        assert!(!tree.recipients(1, FANOUT, of).expects_gaps, "the branch is not its task");
     }
 }
 
