@@ -46,6 +46,11 @@ impl Bottleneck {
         self.free_at.since(now).saturating_sub(self.queue)
     }
 
+    /// How long it takes until the queue is empty.
+    pub(crate) fn queue_time(&self, now: Timestamp) -> Duration {
+        self.free_at.since(now)
+    }
+
     /// Queues a packet, and returns how long it takes until it has left.
     pub(crate) fn enqueue(&mut self, len: usize, now: Timestamp) -> Duration {
         self.carried += (len + HEADERS) as u64;

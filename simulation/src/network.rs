@@ -277,6 +277,11 @@ impl Links {
         self.bottlenecks(from, to).map(|link| link.full_for(at)).max().unwrap_or_default()
     }
 
+    /// How long it takes until the packets that are queued between two hosts have left.
+    pub(crate) fn queue_time(&mut self, from: HostId, to: HostId, at: Timestamp) -> Duration {
+        self.bottlenecks(from, to).map(|link| link.queue_time(at)).max().unwrap_or_default()
+    }
+
     /// Puts a packet into the queues between two hosts, and returns how long it stays there.
     pub(crate) fn enqueue(
         &mut self,

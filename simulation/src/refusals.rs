@@ -26,10 +26,16 @@ impl Sim {
     }
 
     /// Tells `from` after a round trip that `node_id` does not listen at `addr`, unless that is lost.
+    ///
+    /// The answer waits in the same queues as any other packet from that host, but takes no room.
     pub(super) fn refuse(&mut self, from: HostId, to: HostId, node_id: NodeId, addr: SocketAddr) {
         let round_trip = self.links.delay_between(from, to, &mut self.rng) * 2;
         if !self.rng.random_bool(self.links.loss) {
-            self.queue.push(self.now + round_trip, Scheduled::Refusal { to: from, node_id, addr });
+            let queued = self.links.queue_time(to, from, self.now);
+            self.queue.push(
+                self.now + round_trip + queued,
+                Scheduled::Refusal { to: from, node_id, addr },
+            );
         }
     }
 }
