@@ -91,7 +91,10 @@ impl Liveness {
     ) -> bool {
         let known = Schedule::of(member);
         let is_new = header.sender.heartbeat > known.heartbeat;
-        let may_be_running = member.is_live() && !is_refused(member);
+
+        // Implied heartbeats would revive a crashed member on the peers that have detected the crash.
+        let predates_accusation = Some(header.sender.heartbeat) <= member.contact.accused_heartbeat;
+        let may_be_running = member.is_live() && !is_refused(member) && !predates_accusation;
 
         // The round-trip time is not subtracted, because it grows with the same queue.
         may_be_running && !is_new && known.shows_delay(header, now - self.transit_time(None, now))

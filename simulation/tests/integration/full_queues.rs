@@ -143,6 +143,56 @@ fn a_reader_with_a_slow_downlink_does_not_hide_the_crash_of_a_writer() {
     });
 }
 
+/// The readers' checks find nothing, because the refusals wait behind the data.
+#[test]
+fn data_that_is_queued_for_some_readers_does_not_revive_a_crashed_writer() {
+    for_seeds(20, |seed| {
+        for case @ (transport, len, slow_readers, crash_after) in [
+            (Transport::Quic, 100_000, 1, 500 * MS),
+            (Transport::Quic, 100_000, 1, 1_500 * MS),
+            (Transport::Quic, 100_000, 2, 500 * MS),
+            (Transport::Udp, 60_000, 1, 500 * MS),
+        ] {
+            let mut sim = settled(transport.network(seed), 6);
+            warm_up(&mut sim, 0, len);
+            sim.links.sites.insert(0, 0);
+            for reader in 1..=slow_readers {
+                sim.links.sites.insert(reader, reader);
+                sim.links.trunks.insert((0, reader), deep_queue(64));
+            }
+            sim.set(0, "key", &text_of(len, 0));
+            sim.run_for(crash_after);
+
+            sim.kill_process(0);
+            let crashed_at = sim.now();
+            sim.run_rounds(50);
+
+            assert!(sim.all_give("node-0", Some(NodeStatus::Dead)), "{case:?}");
+            for host in slow_readers + 1..6 {
+                let deaths = sim.host(host).times_of(|event| matches!(event, Event::Failed { .. }));
+                assert_eq!(deaths.len(), 1, "{case:?}: host {host}");
+                assert!(deaths[0].since(crashed_at) < 10 * INTERVAL, "{case:?}: {deaths:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn an_earlier_accusation_does_not_count_against_a_writer_with_a_full_queue() {
+    for_seeds(10, |seed| {
+        let mut sim = settled(Transport::Quic.network(seed), 3);
+        sim.stop_for(0, 10 * INTERVAL);
+        sim.run_rounds(40);
+        assert_eq!(sim.false_deaths(), 2);
+
+        sim.links.uplinks.insert(0, deep_queue(400).with_burst(128 << 10));
+        sim.set(0, "key", &text_of(500_000, 0));
+        sim.expect_within(120, "all have the write", Sim::all_equal);
+        sim.run_rounds(30);
+        assert_eq!(sim.false_deaths(), 2);
+    });
+}
+
 #[test]
 fn a_part_of_an_expired_pull_counts_only_on_the_validated_path() {
     for (sender, status) in [(0, NodeStatus::Alive), (9, NodeStatus::Dead)] {
@@ -220,6 +270,22 @@ fn old_messages_keep_a_crashed_node_alive_for_at_most_48_intervals_and_a_timeout
             replay.run_rounds(rounds);
             replay.expect_final_status(Some(NodeStatus::Dead));
         }
+    });
+}
+
+/// Its first request reports all other nodes as dead.
+#[test]
+fn a_node_that_returns_from_a_partition_does_not_stop_implied_heartbeats() {
+    for_replays(|mut replay| {
+        replay.sim.kill(0);
+        replay.sim.links.partition(&[1, 2], &[3]);
+        replay.run_rounds(28);
+        assert_eq!(replay.sim.host(3).live(), 1);
+
+        replay.sim.links.heal();
+        replay.sim.set_seeds(3, vec![Sim::addr_of(1)]);
+        replay.run_rounds(12);
+        assert!(replay.sim.all_give("node-0", Some(NodeStatus::Alive)));
     });
 }
 

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use crate::digest::{Digest, Layout};
+use crate::digest::{Cell, Digest, Layout};
 use crate::id::NodeId;
 use crate::liveness::{Hint, Paths, is_refused};
 use crate::members::Member;
@@ -76,6 +76,33 @@ impl Node {
         let is_due = liveness.record_cells(&peer, layout, digest, members, is_restricted, *now);
         if is_due {
             self.timers.lower(Timer::Refusals, self.now);
+        }
+        self.record_accusations(layout, digest);
+    }
+
+    /// Stops implying heartbeats for the live members that a digest reports as not alive (rule D14).
+    ///
+    /// A check cannot do that, because it gives up if its refusals wait in the member's queue.
+    fn record_accusations(&mut self, layout: &Layout, digest: &Digest<'_>) {
+        let cells = (0_u32..).zip(&digest.heartbeats.cells);
+        let accused = cells
+            .filter(|(position, cell)| **cell == Cell::NotAlive && !layout.is_sender(*position))
+            .filter_map(|(position, _)| layout.place(position));
+
+        // A peer that is returning from an outage accuses everyone, including this node.
+        let is_own =
+            |place| layout.set().get(place).is_some_and(|it| it.node_id == self.config.node_id);
+        if accused.clone().any(is_own) {
+            return;
+        }
+
+        for place in accused {
+            let Some(index) = self.members.index_at(layout.set(), place) else { continue };
+            if let Some((_, member)) = self.members.nth_mut(index)
+                && member.is_live()
+            {
+                member.contact.accused_heartbeat = Some(member.vitals.heartbeat());
+            }
         }
     }
 
