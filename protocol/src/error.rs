@@ -56,8 +56,9 @@ pub enum WriteError {
     },
     /// The node has too many entries. Tombstones count until their grace period is over.
     #[error(
-        "the node has reached the limit of {limit} entries, including deleted keys within \
-         marked_for_deletion_grace_period; raise max_keys_per_node on all nodes"
+        "the node has reached the limit of {limit} entries, including the tombstones of deleted \
+         and expired keys; if it has far fewer live keys, shorten \
+         marked_for_deletion_grace_period, and otherwise raise max_keys_per_node on all nodes"
     )]
     TooManyKeys {
         /// The limit.

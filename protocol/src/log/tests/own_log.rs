@@ -287,6 +287,21 @@ fn the_tombstone_of_a_key_that_one_list_sets_and_deletes_counts_for_the_limits()
 }
 
 #[test]
+fn the_error_for_a_log_full_of_tombstones_advises_a_shorter_grace_period() {
+    let mut own = own_with(Limits { max_keys_per_node: 2, ..Limits::default() });
+    own.set("a", "1", None, at(0)).unwrap();
+    own.delete("a", at(0)).unwrap();
+
+    let error = own.set("b", "1", None, at(0)).unwrap_err().to_string();
+    let (problem, remedy) = error.split_once("; ").unwrap();
+    assert!(problem.contains("tombstones"), "{error}");
+    assert!(remedy.contains("shorten marked_for_deletion_grace_period"), "{error}");
+
+    assert!(own.collect_garbage(at(1_000), Duration::from_secs(1)));
+    assert!(own.set("b", "1", None, at(1_000)).is_ok());
+}
+
+#[test]
 fn replacing_a_prefix_is_all_or_nothing() {
     let limits = Limits { max_keys_per_node: 4, max_value_len: 10, ..Limits::default() };
     let mut own = own_with(limits);
