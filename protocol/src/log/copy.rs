@@ -40,17 +40,17 @@ pub(crate) struct LogCopy {
     /// Work that has not been charged yet; see [`LogCopy::take_old_entries`].
     old_entries: Cell<usize>,
     /// Set by [`LogCopy::limit_leases`], and cleared when a state has been received.
-    pub(super) lease_limit: Option<Box<LeaseLimit>>,
+    lease_limit: Option<Box<LeaseLimit>>,
     /// Whether the last update may have changed a key that is reserved for the protocol.
     pub(crate) has_new_reserved: bool,
 }
 
 /// An upper bound on when a log's older entries were written, which also bounds their expiry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeaseLimit {
+struct LeaseLimit {
     /// The bound applies to the entries up to and including this version.
-    pub(super) version: u64,
-    pub(super) written_before: Timestamp,
+    version: u64,
+    written_before: Timestamp,
 }
 
 /// How a delta was applied.
@@ -145,6 +145,12 @@ impl LogCopy {
     /// and has come back.
     pub(crate) fn limit_leases(&mut self, version: u64, written_before: Timestamp) {
         self.lease_limit = (version > 0).then(|| Box::new(LeaseLimit { version, written_before }));
+    }
+
+    /// Returns the [limit](LogCopy::limit_leases) on the write time of this version, if it has one.
+    pub(super) fn written_before(&self, version: u64) -> Option<Timestamp> {
+        let limit = self.lease_limit.as_ref().filter(|limit| version <= limit.version)?;
+        Some(limit.written_before)
     }
 
     /// Returns the number of *old entries* processed since the last call.

@@ -300,10 +300,8 @@ impl Fetch {
 
         let mut new = self.unmerged_entries(copy, delta, arrived_at);
         for added in &mut new {
-            if let Some(limit) = &copy.lease_limit
-                && added.entry.version() <= limit.version
-            {
-                added.limit_lease(limit.written_before);
+            if let Some(written_before) = copy.written_before(added.entry.version()) {
+                added.limit_lease(written_before);
             }
             added.expire(now);
         }

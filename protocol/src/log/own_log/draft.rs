@@ -223,8 +223,10 @@ impl OwnLog {
 
         if is_last_attempt || is_cheap_to_rebase {
             let rebased = draft.take_rebased(self);
-            if let Some(prepared) = rebased {
-                return Ok(Some(self.swap_in(prepared, now)));
+            if let Some(Prepared { log, base, changed }) = rebased {
+                debug_assert_eq!(base, self.version);
+                self.swap_in(log, now);
+                return Ok(Some(changed));
             }
         }
 
@@ -232,25 +234,26 @@ impl OwnLog {
             return self.write_all(draft.writes, now).map(Some);
         }
 
-        // Only the clone's entries and version come back, so it needs no queue of deletions.
-        let clone = OwnLog { copy: self.copy.clone(), deletions: Default::default(), ..*self };
-        draft.log_at_attempt = Some((clone, now));
+        draft.log_at_attempt = Some((self.fork(), now));
         Ok(None)
     }
 
-    /// Replaces the entries with those of a rebased draft, and returns its number of changes.
-    fn swap_in(&mut self, prepared: Prepared, now: Timestamp) -> u64 {
-        let Prepared { log, base, changed } = prepared;
-        debug_assert_eq!(base, self.version);
+    /// Returns a clone on which to prepare changes for [`OwnLog::swap_in`].
+    pub(super) fn fork(&self) -> OwnLog {
+        // Only the clone's entries and version come back, so it needs no queue of deletions.
+        OwnLog { copy: self.copy.clone(), deletions: Default::default(), ..*self }
+    }
 
+    /// Replaces the entries with those of a fork that is based on the current version.
+    pub(super) fn swap_in(&mut self, log: OwnLog, now: Timestamp) {
+        let base = self.version;
         self.version = log.version;
         self.copy.entries = log.copy.entries;
 
-        // Queue the draft's tombstones for garbage collection.
+        // Queue the fork's tombstones for garbage collection.
         let newest_tombstone = self.entries().newest_tombstone();
         if newest_tombstone > base {
             self.deletions.push_back((newest_tombstone, now));
         }
-        changed
     }
 }
