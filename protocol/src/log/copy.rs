@@ -254,8 +254,8 @@ impl LogCopy {
         self.advance(fetch, added, limits, now)
     }
 
-    /// Merges a slice of the buffered parts that are [ready](Fetch::has_backlog), and updates the
-    /// copy if that completes the fetch.
+    /// Processes a slice of the [backlog](Fetch::has_backlog), and updates the copy if that
+    /// completes the fetch.
     pub(crate) fn apply_backlog(
         &mut self,
         fetch: &mut Option<Box<Fetch>>,

@@ -8,16 +8,19 @@
 //! Each part is merged into the next state when it arrives, so the last one costs no more than the
 //! others. An *early* part, which arrives before its predecessors, is buffered. Once the gap is
 //! closed, such parts form a *backlog*, which is merged in slices of [`SLICE_ENTRIES`] entries.
+//! The backlog also includes aligning the deadlines of [batches] that span several parts.
 //!
 //! The *watermark* of a head is the version up to which the owner has garbage-collected tombstones.
 //! A copy that is older than the watermark may have missed deletions, so the state is rebuilt from
 //! nothing. To save bandwidth, the parts then list the unchanged entries only by version. These
 //! *kept* entries are taken from the copy (rule K2).
 
+mod batches;
 mod early;
 
 use std::collections::BTreeSet;
 
+use self::batches::Batches;
 use self::early::{EarlyPart, EarlyParts};
 use crate::limits::Limits;
 use crate::log::MAX_VERSION;
@@ -68,6 +71,7 @@ pub(crate) struct Fetch {
 
     /// Parts that arrived before their predecessors, and have not been merged yet.
     early: EarlyParts,
+    batches: Batches,
 
     /// The maximum watermark that a further part may have: the version of the oldest state that has
     /// contributed to `next`. The fetch needs all tombstones that were written after that state.
@@ -130,6 +134,7 @@ impl Fetch {
             oversized: BTreeSet::new(),
             has_reserved: false,
             early: EarlyParts::default(),
+            batches: Batches::default(),
             max_watermark: if is_whole { head.version } else { version },
             highest_watermark: 0,
             newest_version: 0,
@@ -179,9 +184,12 @@ impl Fetch {
         self.head.version > 0 && self.merged_to == self.head.version && !self.has_backlog()
     }
 
-    /// Returns whether an early part has all its predecessors, and waits only to be merged.
+    /// Returns whether there is work that needs no further part: merging an early part that has all
+    /// its predecessors, or aligning a batch.
     pub(crate) fn has_backlog(&self) -> bool {
-        self.early.deltas().next().is_some_and(|first| first.from <= self.merged_to)
+        let can_merge =
+            self.early.deltas().next().is_some_and(|first| first.from <= self.merged_to);
+        can_merge || self.batches.has_backlog()
     }
 
     /// Merges a part, or buffers it if it is early. Returns the number of entries processed now.
@@ -250,7 +258,7 @@ impl Fetch {
         Ok(())
     }
 
-    /// Merges as many parts of the backlog as fit into the current slice.
+    /// Processes as much of the backlog as fits into the current slice.
     ///
     /// `merged` is the number of entries that the caller has already processed in this slice. If it
     /// is 0, the first part may have any size, so that the fetch always makes progress.
@@ -270,6 +278,8 @@ impl Fetch {
                 self.merge_part(copy, &delta, arrived_at, limits, now)?;
             }
         }
+
+        self.batches.align(&mut self.next, copy, SLICE_ENTRIES.saturating_sub(merged), now);
         Ok(())
     }
 
@@ -305,6 +315,9 @@ impl Fetch {
             }
             added.expire(now);
         }
+
+        let unknown = new.iter().filter(|added| added.entry.version() > copy.version());
+        self.batches.record_part(delta, unknown, arrived_at);
 
         // A state that started empty has no bin yet, and needs one to be freed incrementally.
         if self.merged_entries == 0 {
@@ -457,6 +470,11 @@ impl Fetch {
     /// Returns the version up to which all entries have been merged.
     pub(crate) fn merged_to(&self) -> u64 {
         self.merged_to
+    }
+
+    /// Like [`Fetch::merged_to`], but stops before any keys whose deadlines wait to be aligned.
+    pub(crate) fn finished_to(&self) -> u64 {
+        self.batches.aligned_to().unwrap_or(self.merged_to)
     }
 
     /// Returns the newest head among the merged parts.

@@ -12,6 +12,7 @@
 
 mod bulk;
 mod draft;
+mod expiry;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use crate::time::Timestamp;
 
 pub use bulk::Writes;
 pub use draft::Draft;
+use expiry::LargeExpiry;
 
 /// This node's own log. Every write that changes something takes the next version.
 ///
@@ -62,6 +64,8 @@ pub(crate) struct OwnLog {
     restarts: u64,
     /// The earliest time for the next garbage collection.
     next_gc_at: Timestamp,
+    /// Set while more keys are expiring than one slice can delete.
+    large_expiry: Option<Box<LargeExpiry>>,
 }
 
 /// An initial entry: key, value, time to live.
@@ -85,6 +89,7 @@ impl OwnLog {
             deletions: VecDeque::new(),
             restarts: 0,
             next_gc_at: Timestamp::MIN,
+            large_expiry: None,
         };
         own.append_initial(initial, now);
         own
@@ -358,29 +363,11 @@ impl OwnLog {
         self.copy.entries.merge(new, |_, _| {});
     }
 
-    /// Deletes expired keys and frees garbage-collected tombstones. Returns whether there were any.
-    ///
-    /// One call handles at most a [slice](crate::log::SLICE_ENTRIES) of each.
-    pub(crate) fn expire(&mut self, now: Timestamp) -> bool {
-        let expired = self.entries().due(now);
-        let has_expired = !expired.is_empty();
-
-        let mut tombstones = Vec::with_capacity(expired.len());
-        for (_, key) in expired {
-            self.version += 1;
-            tombstones.push(new_entry(key, None, None, self.version, now));
-        }
-        self.append_all(tombstones, now);
-
-        let has_swept = self.copy.entries.sweep();
-        has_swept || has_expired
-    }
-
     /// Advances the watermark to the newest tombstone that is older than `grace` (rule G1).
     ///
     /// Returns whether it advanced.
     pub(crate) fn collect_garbage(&mut self, now: Timestamp, grace: Duration) -> bool {
-        if now < self.next_gc_at {
+        if now < self.next_gc_at || self.is_preparing_expiry() {
             return false;
         }
 

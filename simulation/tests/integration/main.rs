@@ -9,6 +9,7 @@ mod compression;
 mod convergence;
 mod dead;
 mod deletion;
+mod expiring_batches;
 mod expiry;
 mod families;
 mod forged_refusals;

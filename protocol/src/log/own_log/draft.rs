@@ -241,7 +241,12 @@ impl OwnLog {
     /// Returns a clone on which to prepare changes for [`OwnLog::swap_in`].
     pub(super) fn fork(&self) -> OwnLog {
         // Only the clone's entries and version come back, so it needs no queue of deletions.
-        OwnLog { copy: self.copy.clone(), deletions: Default::default(), ..*self }
+        OwnLog {
+            copy: self.copy.clone(),
+            deletions: Default::default(),
+            large_expiry: None,
+            ..*self
+        }
     }
 
     /// Replaces the entries with those of a fork that is based on the current version.

@@ -105,6 +105,11 @@ impl NewEntry {
         self.entry.set_deadline(self.entry.raw_deadline().min(written_before + ttl));
     }
 
+    /// Returns the deadline minus the time to live, or `None` if the entry never expires.
+    pub(in crate::log) fn written_at(&self) -> Option<Timestamp> {
+        Some(self.entry.deadline()? - Duration::from_millis(self.ttl_ms?))
+    }
+
     /// Marks the entry as expired if its deadline has passed.
     pub(in crate::log) fn expire(&mut self, now: Timestamp) {
         if self.entry.raw_deadline() <= now {
@@ -248,6 +253,12 @@ impl Entries {
     /// Returns whether a value has passed its deadline, but has not been marked as expired yet.
     pub(crate) fn has_due(&self, now: Timestamp) -> bool {
         self.deadlines.first().is_some_and(|((deadline, _), ())| *deadline <= now)
+    }
+
+    /// Returns whether more values have passed their deadlines than [`Entries::due`] returns.
+    pub(crate) fn has_several_slices_due(&self, now: Timestamp) -> bool {
+        let mut due = self.deadlines.iter().take_while(|((deadline, _), ())| *deadline <= now);
+        due.nth(SLICE_ENTRIES).is_some()
     }
 
     /// Returns the time to live in milliseconds that the owner set.
@@ -451,6 +462,29 @@ impl Entries {
             }
         }
         !keys.is_empty()
+    }
+
+    /// Moves a value's deadline to one time to live after `written_at`, if that is later.
+    ///
+    /// This can make an expired value readable, so the application must not have seen the state.
+    pub(in crate::log) fn postpone(&mut self, version: u64, written_at: Timestamp, now: Timestamp) {
+        let Some((key, entry)) = self.at(version) else { return };
+        let Some(ttl_ms) = self.ttl_ms(entry) else { return };
+        let deadline = written_at + Duration::from_millis(ttl_ms);
+        if deadline <= entry.raw_deadline() {
+            return;
+        }
+
+        let (key, mut entry) = (key.clone(), entry.clone());
+        self.deadlines.take(&(entry.raw_deadline(), version));
+
+        entry.set_deadline(deadline);
+        if deadline <= now {
+            entry.set_expired();
+        } else if let Some(deadline) = entry.deadline() {
+            self.deadlines.insert((deadline, version), ());
+        }
+        self.by_key.update(&key, |stored| *stored = entry);
     }
 
     /// Returns the versions and keys of expired values, at most one slice of them.

@@ -134,8 +134,7 @@ impl VersionedValue {
         self.deadline_and_flag.deadline()
     }
 
-    /// Sets the deadline. Clears the flag "expired", so call it only for a value that has not
-    /// expired.
+    /// Sets the deadline, and clears the flag "expired".
     pub(crate) fn set_deadline(&mut self, deadline: Timestamp) {
         self.deadline_and_flag = PackedDeadline::new(deadline);
     }

@@ -372,6 +372,85 @@ fn limited_leases_end_as_their_parts_arrive_so_the_last_part_leaves_no_work() {
     assert_eq!(copy.next_deadline(), Some(Timestamp::from_millis(30_000)));
 }
 
+/// Applies each entry as a part that arrives at the given time, and returns all deadlines, in ms.
+///
+/// Each entry has this much time left, and is sent with the head of this version.
+fn deadlines_after(mut copy: LogCopy, parts: &[(i64, u64, u64)]) -> Vec<i64> {
+    let entry = |(version, (_, left_ms, _)): (u64, &(i64, u64, u64))| DeltaEntry {
+        key: version.to_string().into(),
+        ..set("", version, Some(*left_ms))
+    };
+    let state: Vec<_> = (1..).zip(parts).map(entry).collect();
+
+    let mut fetch = None;
+    for (index, &(arrives_ms, _, head)) in parts.iter().enumerate() {
+        let part = LogDelta {
+            from: index as u64,
+            to: index as u64 + 1,
+            entries: vec![state[index].clone()],
+            ..whole(head, 0, state[..head as usize].to_vec())
+        };
+        copy.apply_part(&mut fetch, &part, &Limits::default(), Timestamp::from_millis(arrives_ms))
+            .unwrap();
+    }
+
+    copy.check_state().unwrap();
+    copy.entries().map(|(_, entry)| entry.raw_deadline().as_micros() / 1_000).collect()
+}
+
+#[test]
+fn parts_get_the_latest_of_their_deadlines_only_if_they_can_be_one_batch() {
+    let deadlines = |parts: &[_]| deadlines_after(LogCopy::new(), parts);
+
+    let growing_queue = [(0, 9_000, 3), (700, 9_000, 3), (1_400, 8_800, 3)];
+    assert_eq!(deadlines(&growing_queue), [10_200; 3]);
+    let draining_queue = [(0, 9_000, 2), (10, 8_000, 2)];
+    assert_eq!(deadlines(&draining_queue), [9_000; 2]);
+    let expired_at_source = [(0, 500, 2), (10, 0, 2)];
+    assert_eq!(deadlines(&expired_at_source), [500; 2]);
+
+    let written_later = [(0, 8_000, 2), (700, 9_000, 2)];
+    assert_eq!(deadlines(&written_later), [8_000, 9_700]);
+    let not_in_first_head = [(0, 9_000, 2), (0, 9_000, 3), (700, 9_000, 3)];
+    assert_eq!(deadlines(&not_in_first_head), [9_000, 9_000, 9_700]);
+    let beyond_the_limit = [(0, 9_000, 2), (5_001, 9_000, 2)];
+    assert_eq!(deadlines(&beyond_the_limit), [9_000, 14_001]);
+    let expired_long_ago = [(0, 0, 2), (10, 50, 2)];
+    assert_eq!(deadlines(&expired_long_ago), [0, 60]);
+}
+
+#[test]
+fn a_later_part_does_not_extend_a_limited_lease() {
+    let mut copy = LogCopy::new();
+    copy.limit_leases(1, Timestamp::ZERO);
+    assert_eq!(deadlines_after(copy, &[(0, 10_000, 2), (700, 10_000, 2)]), [10_000, 10_700]);
+}
+
+#[test]
+fn the_deadlines_of_a_large_batch_are_aligned_in_slices() {
+    let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
+    let last = 3 * SLICE_ENTRIES as u64;
+    let entry = |version: u64| DeltaEntry {
+        key: version.to_string().into(),
+        ..set("", version, Some(10_000))
+    };
+    let state = whole(last, 0, (1..=last).map(entry).collect());
+
+    let now = Timestamp::from_millis(50);
+    for (from, to, arrival) in [(0, last - 1, Timestamp::ZERO), (last - 1, last, now)] {
+        let entries = state.entries[from as usize..to as usize].to_vec();
+        let part = LogDelta { from, to, entries, ..state.clone() };
+        assert_eq!(copy.apply_part(&mut fetch, &part, &limits, arrival), Ok(Applied::Staged));
+    }
+    for expected in [Applied::Staged, Applied::Staged, Applied::Advanced] {
+        assert!(fetch.as_ref().is_some_and(|fetch| fetch.finished_to() < last));
+        assert_eq!(copy.apply_backlog(&mut fetch, &limits, now), Ok(expected));
+    }
+
+    copy.check_state().unwrap();
+    assert_eq!(copy.next_deadline(), Some(Timestamp::from_millis(10_050)));
+}
+
 #[test]
 fn the_time_to_live_of_an_early_part_runs_from_its_arrival() {
     let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());

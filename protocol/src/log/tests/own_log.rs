@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::WriteError;
 use crate::limits::Limits;
-use crate::log::{InitialEntry, OwnLog, VersionedValue, Writes};
+use crate::log::{InitialEntry, OwnLog, SLICE_ENTRIES, VersionedValue, Writes};
 use crate::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -142,6 +142,49 @@ fn expiry_appends_one_deletion_for_each_key_when_its_time_has_come() {
     assert!(!own.expire(at(1_000)));
     assert_eq!(version(&own), 6);
     assert_eq!(tombstones(&own), 2);
+    own.state().entries.check().unwrap();
+}
+
+/// Returns a log in which three slices of keys expire at 100 ms.
+fn own_with_many_leases() -> OwnLog {
+    let mut own = own();
+    for index in 0..3 * SLICE_ENTRIES {
+        own.set(&index.to_string(), "v", ttl(100), at(0)).unwrap();
+    }
+    own
+}
+
+#[test]
+fn keys_that_expire_together_are_deleted_in_slices_but_in_one_change() {
+    let mut own = own_with_many_leases();
+    own.delete("0", at(0)).unwrap();
+    let before = version(&own);
+
+    for _ in 0..2 {
+        assert!(own.expire(at(100)));
+        own.collect_garbage(at(100), Duration::ZERO);
+        assert_eq!((version(&own), tombstones(&own)), (before, 1));
+        assert!(own.next_deadline(MINUTE) <= at(100));
+    }
+
+    assert!(own.expire(at(100)));
+    assert_eq!(tombstones(&own), 3 * SLICE_ENTRIES);
+    own.state().entries.check().unwrap();
+
+    assert!(own.collect_garbage(at(100) + MINUTE, MINUTE));
+    assert_eq!(tombstones(&own), 0);
+}
+
+#[test]
+fn writes_between_the_slices_of_an_expiry_are_kept_and_do_not_starve_it() {
+    let mut own = own_with_many_leases();
+    for round in 0..4 {
+        assert!(own.expire(at(100)));
+        own.set(&round.to_string(), "renewed", None, at(100)).unwrap();
+    }
+
+    assert_eq!(tombstones(&own), 3 * SLICE_ENTRIES - 4);
+    assert!((0..4).all(|key| value(&own, &key.to_string()) == Some("renewed")));
     own.state().entries.check().unwrap();
 }
 
