@@ -69,6 +69,20 @@ jobs:
       - run: .ci/run daily
         if: github.event_name == 'schedule'
 
+  # Not in a container, because it uses the runner's Docker.
+  containers:
+    name: A cluster from the image and the Compose file
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup update stable --no-self-update && rustup default stable
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq musl-tools
+      - run: .ci/run containers
+
   laptop:
     name: Demo and tests on ${{ matrix.os }}
     if: github.event_name != 'schedule'
