@@ -16,6 +16,7 @@ use chitchat::transport::{
 };
 use chitchat::{ChitchatHandle, Event};
 use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{soon, until};
 use chitchat_tests::net::{LinkProfile, UdpRelay};
 use tokio::time::{Instant, sleep};
@@ -279,4 +280,24 @@ async fn gossip_that_an_outage_has_delayed_revives_no_node_and_is_not_rejected()
             assert_eq!(node.stats().protocol.rejected_unsolicited, 0, "seed {seed}");
         }
     }
+}
+
+/// Replies that were retransmitted look as if they had waited in a queue.
+#[tokio::test(start_paused = true)]
+async fn a_large_write_is_pushed_again_soon_after_an_outage() {
+    let working = link(100, 0.0);
+    let nodes = cluster(&["a", "b"], working, 0).await;
+    sleep(SECOND * 5).await;
+    nodes.iter().for_each(|(_, relay)| relay.set_profile(link(100, 1.0)));
+    sleep(MS * 1_500).await;
+    nodes.iter().for_each(|(_, relay)| relay.set_profile(working));
+    sleep(SECOND * 6).await;
+
+    let begin = Instant::now();
+    nodes[0].0.set("large", incompressible(30_000)).unwrap();
+    let has_arrived = || nodes[1].0.snapshot().node("a").unwrap().get("large").is_some();
+    until("the write arrives", has_arrived).await;
+
+    // A pull would add a round trip to the 50 ms that the data takes.
+    assert!(begin.elapsed() < MS * 150, "{:?}", begin.elapsed());
 }
