@@ -1,5 +1,6 @@
 //! Observes what hyper does not report about a client: when it sends, and when it stops sending.
 
+use std::any::Any;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientIo<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientIo<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin + 'static> AsyncWrite for ClientIo<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -81,6 +82,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientIo<T> {
 
     /// hyper flushes whenever its task is woken.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // This cancels the request. Otherwise a write that its client has given up on could be
+        // applied after a later one.
+        if has_disconnected(self.io.get_ref()) {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+
         self.check_stream(cx)?;
         Pin::new(&mut self.io).poll_flush(cx)
     }
@@ -88,4 +95,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientIo<T> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
+}
+
+/// Returns whether the client has closed both directions, which only a Unix socket can tell.
+#[cfg(unix)]
+fn has_disconnected(io: &dyn Any) -> bool {
+    use futures_util::FutureExt as _;
+
+    let Some(stream) = io.downcast_ref::<tokio::net::UnixStream>() else { return false };
+    let readiness = stream.ready(tokio::io::Interest::WRITABLE).now_or_never();
+    matches!(readiness, Some(Ok(ready)) if ready.is_write_closed())
+}
+
+#[cfg(not(unix))]
+fn has_disconnected(_: &dyn Any) -> bool {
+    false
 }

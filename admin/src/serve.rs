@@ -52,8 +52,9 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 ///   time. Further ones are refused with status 503, and a warning is logged.
 /// - If there are more than 256 other connections, the oldest of those is closed.
 ///
-/// A client may close its sending side after a request. That looks the same as a disconnect, so
-/// neither cancels a handler, but both end a stream of the application's own routes.
+/// A client may close its sending side after a request, which only ends a stream of the application's
+/// own routes. On a Unix socket, a disconnect also cancels the request. Over TCP, the two look the
+/// same, so the request is still handled.
 ///
 /// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
 ///

@@ -152,6 +152,39 @@ async fn a_client_that_closes_its_sending_side_is_answered() {
     read_until(&mut watch, "later").await;
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn a_request_on_a_unix_socket_is_cancelled_only_by_a_disconnect() {
+    use tokio::net::{UnixListener, UnixStream};
+
+    let directory = tempfile::tempdir_in("/tmp").expect("a directory");
+    let path = directory.path().join("socket");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    let send = async |key: &str| {
+        let mut stream = UnixStream::connect(&path).await.expect("connected");
+        let request = format!("PUT /{key} HTTP/1.1\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.expect("the request is taken");
+        stream.shutdown().await.expect("closed");
+        stream
+    };
+
+    // The server is stalled, and the first client gives up.
+    drop(send("abandoned").await);
+    let mut waiting = send("awaited").await;
+
+    let (record, mut handled) = mpsc::unbounded_channel();
+    let handle = move |uri: Uri| {
+        record.send(uri.to_string()).expect("the test runs");
+        async { "done" }
+    };
+    tokio::spawn(serve(listener, Router::new().fallback(handle), pending()));
+    read_until(&mut waiting, "done").await;
+    read_until(&mut send("last").await, "done").await;
+
+    let handled: Vec<String> = std::iter::from_fn(|| handled.try_recv().ok()).collect();
+    assert_eq!(handled, ["/awaited", "/last"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_stream_of_the_application_is_released() {
     let (caller, door) = Caller::new();
