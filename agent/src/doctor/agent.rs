@@ -95,7 +95,10 @@ async fn examine_changes(
     files::examine(new, Examiner::Agent, &mut future).await;
     // Lookups can be slow, so repeat them only if the verdict can differ.
     if changed.contains(&"seeds") || changed.contains(&"listen") {
-        examine_seeds(new, facts, &mut future).await;
+        // The node's peers say nothing about seeds that it does not use yet.
+        let has_live_peer = facts.has_live_peer && !changed.contains(&"seeds");
+        let facts = NodeFacts { troubles: facts.troubles.clone(), has_live_peer };
+        examine_seeds(new, &facts, &mut future).await;
     }
 
     for mut finding in future.0 {

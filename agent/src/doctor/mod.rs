@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use chitchat_admin::api::{Nodes, Status};
+use chitchat_admin::api::Nodes;
 use clap::Args;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         findings.0.extend(of_agent);
         config = None;
     } else if let Some(loaded) = &loaded {
-        let running = nodes.as_ref().ok();
+        let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
         let (of_agent, ()) = tokio::join!(ask_agent(), examine_file(loaded, running, findings));
 
         // A good file must not hide that the agent runs with other settings, or without security.
@@ -167,22 +167,14 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
 
 async fn examine_file(
     loaded: &Result<Config, ConfigError>,
-    running: Option<&Nodes>,
+    running: Option<(&str, &str)>,
     findings: &mut Findings,
 ) {
-    let ids = running.map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
-    examine_validity(loaded, ids, findings);
-
+    examine_validity(loaded, running, findings);
     if let Ok(config) = loaded {
         files::examine(config, files::Examiner::Command, findings).await;
-        let has_live_peer = running.is_some_and(has_live_peer);
-        examine_seeds(config, &NodeFacts { has_live_peer, ..NodeFacts::default() }, findings).await;
+        examine_seeds(config, &NodeFacts::default(), findings).await;
     }
-}
-
-fn has_live_peer(nodes: &Nodes) -> bool {
-    let mut peers = nodes.nodes.iter().filter(|node| node.node_id != nodes.self_node_id);
-    peers.any(|peer| peer.status == Status::Alive)
 }
 
 /// `running` has the cluster id and the node id of the agent, if one runs.

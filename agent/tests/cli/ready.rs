@@ -73,5 +73,6 @@ fn an_unresolved_seed_is_only_a_warning_while_a_peer_is_alive() {
     let _peer = Agent::start("b", &["--seeds", agent.addr()]);
     agent.until_alive(2);
     assert_found(&findings(&of_agent), &["warning seeds", SEED]);
-    assert_found(&findings(&of_file), &["warning seeds", SEED]);
+    // A file is checked for the next start, which needs its seeds.
+    assert_found(&findings(&of_file), &["fault seeds", SEED]);
 }
