@@ -49,8 +49,13 @@ fn json_array(text: &str) -> Option<Vec<String>> {
 /// [`normalise`] takes them apart.
 pub(super) fn printed_lists(values: &Values) -> Vec<Given> {
     let lists = SETTINGS.iter().filter(|setting| setting.takes == Takes::Many);
-    let given = lists.flat_map(|setting| values.given(setting.name));
-    given.filter(|given| is_printed_list(given)).cloned().collect()
+    let outside_arrays = lists.flat_map(|setting| {
+        let has_array = !values.without_array.contains(setting.name);
+        let is_in_array =
+            move |given: &Given| has_array && matches!(given.origin, Origin::File { .. });
+        values.given(setting.name).iter().filter(move |given| !is_in_array(given))
+    });
+    outside_arrays.filter(|given| is_printed_list(given)).cloned().collect()
 }
 
 fn is_printed_list(Given { text, origin }: &Given) -> bool {
@@ -136,13 +141,15 @@ fn doubt_about_pair(key: &str, value: &str, origin: &Origin) -> Option<&'static 
     let is_pair = |word: &str| word.split_once('=').is_some_and(|(key, _)| !key.is_empty());
     let has_more_pairs = value.split(char::is_whitespace).skip(1).any(is_pair);
     Some(match origin {
-        _ if has_variable(key) => UNEXPANDED,
-        // Values can be any text, so there has to be a way to set them without a warning.
+        // Keys and values can be any text, so there has to be a way to set them without a warning.
         Origin::File { .. } => return None,
+        _ if has_variable(key) => UNEXPANDED,
+        // Each flag has a single pair, and a shell has already removed its quotes.
+        Origin::Flag(_) => return None,
         _ if has_variable(value) => UNEXPANDED,
         _ if key.starts_with(['"', '\'']) || is_quoted(value) => QUOTED,
         _ if has_more_pairs || key.starts_with('[') => {
-            "looks like a list of pairs; separate them with commas in CHITCHAT_KEYS, or repeat --key"
+            "looks like a list of pairs; separate them with commas"
         }
         _ => return None,
     })

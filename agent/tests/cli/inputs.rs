@@ -55,6 +55,8 @@ fn ordinary_forms_mean_the_same_as_clean_ones() {
         ("--key=zone= a, b", "keys.zone", &[" a, b"]),
         ("CHITCHAT_CLUSTER= ", "cluster", &["c"]),
         ("--seeds=[::1] [::2]", "seeds", &["[::1]:7280", "[::2]:7280"]),
+        ("--key=dsn=host=db port=$PORT", "keys.dsn", &["host=db port=$PORT"]),
+        ("admin.show = ['[x]']", "admin.show", &["[x]"]),
         ("admin.show = 'role'", "admin.show", &["role"]),
         ("CHITCHAT_KEYS=url=/?a=b&c=d,note=5 $ or x = y", "keys.note", &["5 $ or x = y"]),
         ("keys.run = '\"$HOME\" a=b'", "keys.run", &["\"$HOME\" a=b"]),
