@@ -8,7 +8,7 @@
 //! switched to the new connection switches back when that closes.
 //!
 //! The slower family can still win a later dial, for example while the peer restarts. Such a
-//! connection gets one test of the faster family. After a failover, that test has to wait.
+//! connection gets one test of the faster family.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ pub(crate) struct Families {
     /// The last clear winner. A retry clears it, and sets it again if it confirms the result, so a
     /// broken family or an outlier costs only one dial.
     faster: Option<AddressFamily>,
-    /// The peers that were retried, or have failed over, within [`RETRY_INTERVAL`].
+    /// The peers that were retried within [`RETRY_INTERVAL`].
     retried_at: HashMap<Arc<str>, Instant>,
 }
 
@@ -93,17 +93,6 @@ fn rival<W: Wire>(connections: &Connections<W>, new: &Link<W>) -> Option<Arc<Lin
         family(old) != family(new) && !old.is_closing() && !has_moved && !has_worse_carrier
     };
     connections.all_of_peer(new.node_id()).find(is_rival).cloned()
-}
-
-/// Postpones the retry of a peer whose `old` connection is silent, and was replaced by `new`.
-///
-/// A lossy path would still win the comparison of two handshakes.
-pub(crate) fn note_failover<P: Protocol>(hub: &Hub<P>, old: &Link<P::Wire>, new: &Link<P::Wire>) {
-    // A closed port means that the peer was restarting, and that the path works.
-    let was_refused = old.failover.monitor().is_refused_since(old.received_at());
-    if family(old) != family(new) && !was_refused {
-        hub.connections().families.retried_at.insert(Arc::clone(old.node_id()), Instant::now());
-    }
 }
 
 /// Starts a test of the faster family for one peer that is connected over the slower one.

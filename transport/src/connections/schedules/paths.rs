@@ -138,22 +138,6 @@ fn nodes_return_to_the_faster_family_after_a_restart() {
 }
 
 #[test]
-fn neither_end_returns_to_the_faster_family_soon_after_a_failover() {
-    check_seeds(40, |seed| {
-        let mut script = Script::new(seed, 10, 70);
-        script.test_second_family();
-        script.wait(SETTLING);
-
-        // A lossy path drops everything for a while, and then passes a handshake.
-        script.set_family(script.first, Port::Silent);
-        script.wait(SECOND * 5);
-        script.set_family(script.first, Port::Open);
-        script.expect_after(SETTLING, Expected::Family(script.second));
-        Schedule { carriers: Carriers::PreferredOnly, ..script.schedule }
-    });
-}
-
-#[test]
 fn a_faster_family_that_only_completes_handshakes_is_not_retried_continuously() {
     check_seeds(30, |seed| {
         let mut script = Script::new(seed, 10, 70);
