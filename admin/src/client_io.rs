@@ -100,11 +100,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> AsyncWrite for ClientIo<T> {
 /// Returns whether the client has closed both directions, which only a Unix socket can tell.
 #[cfg(unix)]
 fn has_disconnected(io: &dyn Any) -> bool {
-    use futures_util::FutureExt as _;
-
     let Some(stream) = io.downcast_ref::<tokio::net::UnixStream>() else { return false };
-    let readiness = stream.ready(tokio::io::Interest::WRITABLE).now_or_never();
-    matches!(readiness, Some(Ok(ready)) if ready.is_write_closed())
+    stream.try_write(&[]).is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
 #[cfg(not(unix))]
