@@ -1,7 +1,8 @@
 //! The QUIC transport on links that lose packets, in virtual time.
 //!
 //! The simulation assumes that a connection retransmits every message. These tests check that the
-//! real transport does, and that retransmissions do no harm.
+//! real transport does, apart from small messages that an outage has made obsolete, and that
+//! retransmissions do no harm.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{soon, until};
 use chitchat_tests::net::{LinkProfile, UdpRelay};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::secure::harness::{CLUSTER, config, identity};
 
@@ -180,22 +181,46 @@ async fn frequent_small_messages_do_not_queue_up_on_a_long_link() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_backlog_of_an_outage_does_not_delay_current_messages() {
-    let working = link(100, 0.0);
-    let mut pair = Pair::connect(working, 0).await;
-    pair.relay.set_profile(link(100, 1.0));
-    pair.send_for(SECOND * 2, MS * 100).await;
-    pair.relay.set_profile(working);
+async fn the_backlog_of_an_outage_neither_arrives_late_nor_delays_current_messages() {
+    // At the second rate, the messages use up all streams.
+    for period in [MS * 250, MS * 10] {
+        let working = link(50, 0.0);
+        let mut pair = Pair::connect(working, 0).await;
+        let begin = Instant::now();
+        let now_ms = || u32::try_from(begin.elapsed().as_millis()).unwrap();
 
-    let latency = pair.latency(1).await;
+        pair.relay.set_profile(link(50, 1.0));
+        while now_ms() < 2_700 {
+            pair.send(now_ms(), 200);
+            sleep(period).await;
+        }
+        pair.relay.set_profile(working);
+        let restored_at = now_ms();
 
-    assert!(latency < MS * 60, "{latency:?}");
-    until("the backlog arrives", || pair.receiver.stats().messages_received == 22).await;
+        let mut current_latency = None;
+        while now_ms() < restored_at + 3_000 {
+            pair.send(now_ms(), 200);
+            while let Ok(sent_at) = timeout(MS * 20, pair.receive()).await {
+                let latency = now_ms() - sent_at;
+                assert!(latency < 2_000, "{period:?}: a message was {latency} ms late");
+                if sent_at >= restored_at {
+                    current_latency.get_or_insert(now_ms() - restored_at);
+                }
+            }
+            sleep(MS * 80).await;
+        }
+
+        // Without a free stream, the first message waits for quinn's next retransmission.
+        let limit = if period > MS * 100 { 150 } else { 2_000 };
+        assert!(current_latency.is_some_and(|ms| ms < limit), "{period:?}: {current_latency:?}");
+        assert_eq!(pair.sender.stats().connections_opened, 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_above_its_message_rate_is_slowed_down_and_loses_nothing() {
-    let count = quick_or_full(3_000, 6_000);
+    // The excess over the allowed burst takes less time than a small message's lifetime.
+    let count = 4_000;
     let mut pair = Pair::connect(link(2, 0.0), 0).await;
     (0..count).for_each(|number| pair.send(number, 100));
 

@@ -4,6 +4,7 @@
 //! acknowledgement from the peer counts as an answer.
 
 mod drive;
+mod expiry;
 mod flush;
 mod read;
 mod stream_limit;

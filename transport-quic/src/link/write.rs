@@ -5,7 +5,8 @@ use quinn::SendStream;
 
 use crate::code::STREAM_CUT;
 
-/// Resets a stream that is dropped half-way. Otherwise it would look complete to the peer.
+/// Resets a stream that is dropped before it is acknowledged. Otherwise half a message would look
+/// complete to the peer, and a whole one would still be retransmitted.
 struct CutOnDrop {
     stream: SendStream,
     complete: bool,
@@ -32,6 +33,6 @@ pub(super) async fn send_message(stream: SendStream, message: Bytes, priority: i
     let Ok(()) = stream.stream.write_all_chunks(&mut chunks).await else { return false };
     let Ok(()) = stream.stream.finish() else { return false };
 
-    stream.complete = true;
-    matches!(stream.stream.stopped().await, Ok(None))
+    stream.complete = matches!(stream.stream.stopped().await, Ok(None));
+    stream.complete
 }
