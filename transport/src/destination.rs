@@ -67,7 +67,9 @@ impl Destination {
     /// Returns whether the node would prefer a new connection for this message.
     ///
     /// The address may be a load balancer, where a new connection can lead to a different node.
-    /// This is a hint, which transports may ignore.
+    /// This is a hint, which transports may ignore. Behind NAT, the node may advertise the port that
+    /// its peer sees, so a transport that does not build on `connections` must not dial from another
+    /// port. One that wraps QUIC should pass on each `InboundMessage` instead of rebuilding it.
     #[must_use]
     pub fn wants_fresh_dial(&self) -> bool {
         self.fresh_dial
