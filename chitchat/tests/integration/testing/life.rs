@@ -104,7 +104,8 @@ fn a_crash_loses_the_write_that_a_shutdown_pushes() {
             let mut cluster = converged(seed, 2).await;
             tokio::time::sleep(Duration::from_secs(10)).await;
             for value in ["pushed", "held back"] {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                // Longer than the network's jitter, so that the last push cannot overtake the first.
+                tokio::time::sleep(Duration::from_millis(11)).await;
                 cluster.node(1).set("key", value).unwrap();
             }
 
