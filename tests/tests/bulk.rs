@@ -121,11 +121,21 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
             }
             let number = u64::from_be_bytes(message.bytes[192..].try_into().unwrap());
             let mut sent = sent.lock().unwrap();
+            // The delay of a retransmission says nothing about priorities.
+            let was_lost = sent.front().is_none_or(|(first, ..)| number < *first);
+            if was_lost {
+                continue;
+            }
+
             while let Some((first, before, at)) = sent.pop_front() {
                 if first == number {
                     let now = arrived.load(std::sync::atomic::Ordering::Relaxed);
-                    overtaken.push(now - before);
-                    delays.push(at.elapsed());
+                    let delay = at.elapsed();
+                    // Retransmissions complete many bulk messages at once, whose other bytes had
+                    // crossed the link before this message was sent.
+                    let transmitted = (delay.as_secs_f64() * RATE as f64 / 8.0) as usize;
+                    overtaken.push((now - before).min(transmitted + 2 * BULK_LEN));
+                    delays.push(delay);
                     break;
                 }
             }
