@@ -25,7 +25,8 @@ impl Timer for HeadTimer {
         let idle_at = Some(self.received.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0);
         let timeout = if idle_at.is_some() { self.idle_timeout } else { head_timeout };
 
-        let (timer, received) = (Box::pin(sleep(timeout)), Arc::clone(&self.received));
+        let timer = Box::pin(sleep(timeout));
+        let received = Arc::clone(&self.received);
         Box::pin(HeadSleep { timer, received, idle_at, head_timeout })
     }
 

@@ -156,7 +156,7 @@ fn doubt_about_pair(key: &str, value: &str, origin: &Origin) -> Option<&'static 
 }
 
 fn doubt_about(setting: &str, text: &str) -> Option<&'static str> {
-    let is_duration = SETTINGS.iter().any(|it| it.name == setting && it.value == "TIME");
+    let is_duration = SETTINGS.iter().any(|known| known.name == setting && known.value == "TIME");
     let has_star = text.trim_start_matches("*.").contains('*');
     Some(match setting {
         _ if has_variable(text) => UNEXPANDED,

@@ -46,7 +46,8 @@ impl Signals {
     pub(crate) async fn next(&mut self) -> Received {
         loop {
             self.pending.extend(self.delivery.pending().filter_map(|info| received(&info)));
-            self.pending.sort_by_key(|it| self.caught.iter().position(|known| *known == it.signal));
+            let rank = |signal| self.caught.iter().position(|caught| *caught == signal);
+            self.pending.sort_by_key(|received| rank(received.signal));
             self.pending.dedup();
             if !self.pending.is_empty() {
                 return self.pending.remove(0);

@@ -227,7 +227,9 @@ impl KeyStore for StoredKeys {
 
         // Even if no file remains, the directory is synced, because the write that has stored
         // these values may still be waiting for that.
-        files.retain(|(name, record)| !record.as_ref().is_some_and(|it| self.is_stored(name, it)));
+        files.retain(|(name, record)| {
+            record.as_ref().is_none_or(|record| !self.is_stored(name, record))
+        });
 
         let unchanged =
             if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };

@@ -139,7 +139,8 @@ fn survives_each_action(runtime: &Runtime, node: &ChitchatHandle, peer: &Peer) {
     use Action::{Broadcast, Change, LargeChange, NewBroadcastReader, Timer, Write};
 
     for action in [Timer, Change, LargeChange, Write, Broadcast, NewBroadcastReader] {
-        let (own, other) = (node.clone(), peer.node.clone());
+        let own = node.clone();
+        let other = peer.node.clone();
         let blocked = Blocked::after(runtime, async move {
             settle().await;
             match action {
@@ -240,7 +241,8 @@ fn a_compat_node_survives_one_blocked_worker() {
         // With a pause, the task that applies the write is already waiting for the lock.
         for pause in [None, Some(INTERVAL)] {
             let case = format!("{workers} workers, blocked after a lock held for {pause:?}");
-            let (view, key) = (handle.chitchat(), case.clone());
+            let view = handle.chitchat();
+            let key = case.clone();
             let blocked = Blocked::after(&runtime, async move {
                 settle().await;
                 let mut view = view.lock().await;

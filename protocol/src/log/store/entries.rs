@@ -475,7 +475,8 @@ impl Entries {
             return;
         }
 
-        let (key, mut entry) = (key.clone(), entry.clone());
+        let key = key.clone();
+        let mut entry = entry.clone();
         self.deadlines.take(&(entry.raw_deadline(), version));
 
         entry.set_deadline(deadline);

@@ -90,8 +90,9 @@ impl Node {
             .filter_map(|(position, _)| layout.place(position));
 
         // A peer that is returning from an outage accuses everyone, including this node.
-        let is_own =
-            |place| layout.set().get(place).is_some_and(|it| it.node_id == self.config.node_id);
+        let is_own = |place| {
+            layout.set().get(place).is_some_and(|member| member.node_id == self.config.node_id)
+        };
         if accused.clone().any(is_own) {
             return;
         }
