@@ -15,8 +15,9 @@
 //!   [`max_connections`](ConnectionConfig::max_connections), the least recently used are closed.
 //! - Each message has its own stream, so it is retransmitted if a packet is lost, and does not hold
 //!   up other messages meanwhile. One that fits in a packet is abandoned after a second plus three
-//!   round trips, because late gossip does harm. Bulk messages (above 16 KiB) are limited and have a
-//!   lower priority, so they never block gossip.
+//!   round trips, because late gossip does harm. While the path has a long queue, or a round trip
+//!   above 700 ms, such a message is sent only once, as a datagram (RFC 9221).
+//! - Bulk messages (above 16 KiB) are limited and have a lower priority, so they never block gossip.
 //! - A peer's restart is detected with its first packet. A broken path is detected about three
 //!   seconds after the first unanswered message.
 //! - Certificates, trust anchors and revocation lists can be replaced at run time. Peers that are

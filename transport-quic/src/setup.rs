@@ -25,8 +25,11 @@ const WINDOW: u32 = 8 << 20;
 /// default settings; with much less, such a message would wait a round trip for each window. It is
 /// an eighth of `WINDOW`, so that one unread stream cannot block the others.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Buffer for the datagrams of earlier releases that wait to be read. Beyond it, the oldest are
-/// dropped. An empty datagram counts 32 bytes, but keeps its whole packet in memory, so this may
+/// Buffer for datagrams that wait to be sent. Beyond it, the oldest are dropped. They are only sent
+/// on slow paths, where a larger buffer would deliver stale gossip ahead of the current one.
+const DATAGRAM_SEND_BUFFER: usize = 8 << 10;
+/// Buffer for datagrams that wait to be read. Beyond it, the oldest are dropped, which gossip
+/// tolerates. An empty datagram counts 32 bytes, but keeps its whole packet in memory, so this may
 /// take up to 6 MB.
 const DATAGRAM_RECEIVE_BUFFER: usize = 128 << 10;
 /// Round-trip time before the first measurement. With quinn's default, the first retransmission
@@ -159,6 +162,7 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         // Otherwise a stream that has begun would yield to no other, whatever their priorities.
         .send_fairness(true)
         .datagram_receive_buffer_size(Some(DATAGRAM_RECEIVE_BUFFER))
+        .datagram_send_buffer_size(DATAGRAM_SEND_BUFFER)
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle))))
         .keep_alive_interval(keep_alive)
         // An idle connection must cost nothing, and probing costs 11 KB for each new one.

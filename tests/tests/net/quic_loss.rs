@@ -1,7 +1,7 @@
 //! The QUIC transport on links that lose packets, in virtual time.
 //!
 //! The simulation assumes that a connection retransmits every message. These tests check that the
-//! real transport does, apart from small messages that an outage has made obsolete, and that
+//! real transport does, apart from small messages during an outage or on a slow path, and that
 //! retransmissions do no harm.
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{soon, until};
 use chitchat_tests::net::{LinkProfile, UdpRelay};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::secure::harness::{CLUSTER, config, identity};
 
@@ -180,10 +180,45 @@ async fn frequent_small_messages_do_not_queue_up_on_a_long_link() {
     assert!(latency < MS * 800, "{latency:?}");
 }
 
+/// A queue on the receiver's uplink delays its acknowledgements, and the streams that it grants.
+#[tokio::test(start_paused = true)]
+async fn a_sudden_queue_holds_up_no_small_message_and_retransmissions_resume_after_it() {
+    for period in [MS * 50, MS * 20] {
+        let mut pair = Pair::connect(link(50, 0.0), 0).await;
+        let begin = Instant::now();
+        let now_ms = || u32::try_from(begin.elapsed().as_millis()).unwrap();
+
+        pair.relay.set_profile(link(2_000, 0.0));
+        let mut missing = BTreeSet::new();
+        while now_ms() < 6_000 || !missing.is_empty() {
+            if now_ms() < 6_000 {
+                missing.insert(now_ms());
+                pair.send(now_ms(), 200);
+            }
+
+            let next = Instant::now() + period;
+            while let Ok(sent_at) = timeout_at(next, pair.receive()).await {
+                missing.remove(&sent_at);
+            }
+            let wait = missing.first().map_or(0, |sent_at| now_ms() - sent_at);
+            assert!(wait < 1_100, "{period:?}: a message took over {wait} ms, and its path 1,000");
+        }
+
+        pair.relay.set_profile(link(50, 0.0));
+        pair.send_for(SECOND * 4, period).await;
+        pair.relay.set_profile(link(50, 0.1));
+        for number in 1..=30 {
+            pair.latency(number).await;
+        }
+        assert_eq!(pair.sender.stats().connections_opened, 1);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_backlog_of_an_outage_neither_arrives_late_nor_delays_current_messages() {
-    // At the second rate, the messages use up all streams.
-    for period in [MS * 250, MS * 10] {
+    // The second rate is a node's highest, and uses up all streams. The third also fills the
+    // congestion window so early that quinn's next probe comes after the connection's timeout.
+    for (period, connections) in [(MS * 250, 1), (MS * 12, 1), (MS * 10, 2)] {
         let working = link(50, 0.0);
         let mut pair = Pair::connect(working, 0).await;
         let begin = Instant::now();
@@ -210,10 +245,10 @@ async fn the_backlog_of_an_outage_neither_arrives_late_nor_delays_current_messag
             sleep(MS * 80).await;
         }
 
-        // Without a free stream, the first message waits for quinn's next retransmission.
-        let limit = if period > MS * 100 { 150 } else { 2_000 };
+        // With a full window, the first message waits for that probe.
+        let limit = if period > MS * 100 { 150 } else { 1_000 };
         assert!(current_latency.is_some_and(|ms| ms < limit), "{period:?}: {current_latency:?}");
-        assert_eq!(pair.sender.stats().connections_opened, 1);
+        assert!(pair.sender.stats().connections_opened <= connections, "{period:?}");
     }
 }
 

@@ -14,16 +14,27 @@ use quinn::Connection;
 pub(super) const BURST: usize = 12_000;
 
 /// What a flush waits for. Only the connection's task modifies it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Flush {
     /// The number of calls to [`hold`](Self::hold) without a [`release`](Self::release).
     holds: AtomicUsize,
     /// The minimum number of STREAM frames that quinn will have sent once it has transmitted all
     /// messages. It does not report the progress of single streams.
     frames_due: AtomicU64,
+    /// The free space in quinn's datagram buffer when it is empty.
+    empty_buffer_space: usize,
 }
 
 impl Flush {
+    /// Call this before anything is sent.
+    pub(super) fn new(connection: &Connection) -> Self {
+        Self {
+            holds: AtomicUsize::new(0),
+            frames_due: AtomicU64::new(0),
+            empty_buffer_space: connection.datagram_send_buffer_space(),
+        }
+    }
+
     /// Keeps the flush from completing until [`release`](Self::release) is called.
     pub(super) fn hold(&self) {
         self.holds.fetch_add(1, Ordering::SeqCst);
@@ -47,6 +58,7 @@ impl Flush {
     pub(super) fn is_complete(&self, connection: &Connection) -> bool {
         self.holds.load(Ordering::SeqCst) == 0
             && frames_sent(connection) >= self.frames_due.load(Ordering::SeqCst)
+            && connection.datagram_send_buffer_space() >= self.empty_buffer_space
     }
 }
 

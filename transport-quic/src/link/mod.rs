@@ -7,6 +7,7 @@ mod drive;
 mod expiry;
 mod flush;
 mod read;
+mod slow_path;
 mod stream_limit;
 mod write;
 
@@ -39,7 +40,8 @@ pub(crate) struct QuicWire {
 
 impl QuicWire {
     pub(crate) fn new(connection: Connection) -> Self {
-        Self { connection, flush: Flush::default(), acknowledged_before: AtomicU64::new(0) }
+        let flush = Flush::new(&connection);
+        Self { connection, flush, acknowledged_before: AtomicU64::new(0) }
     }
 
     #[cfg(test)]

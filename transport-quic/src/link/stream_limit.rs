@@ -20,8 +20,8 @@ const REFILL_AFTER: u32 = SPARE_STREAMS / 3;
 
 /// The number of streams that the handshake grants.
 pub(crate) const INITIAL_STREAMS: u32 = INITIAL_LIMIT + SPARE_STREAMS;
-/// The maximum number of open streams in each direction. It allows a node's highest rate of pushes
-/// at a round trip of 2 s. More would let a peer tie up more memory with unfinished messages.
+/// The maximum number of open streams in each direction. More would let a peer tie up more memory
+/// with unfinished messages.
 pub(super) const MAX_STREAMS: u32 = 256;
 /// The maximum number of streams with bulk. They carry 3 MiB in messages of 64 KiB, so fewer would
 /// slow down transfers on long links.

@@ -447,7 +447,7 @@ fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
 #[test]
 fn a_peer_that_closes_gets_no_more_messages_through_than_its_rate_allows() {
     let (runs, stands, a, b) = pair_apart();
-    // Streams would wait for the peer, but an earlier release sends datagrams.
+    // Streams would wait for the peer, but datagrams do not.
     let connection = a.hub.connections().of_node("b").unwrap().wire.connection().clone();
     for _ in 0..3_500 {
         connection.send_datagram(Bytes::from_static(b"m")).unwrap();
