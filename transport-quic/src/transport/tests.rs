@@ -450,7 +450,7 @@ fn a_peer_that_closes_gets_no_more_messages_through_than_its_rate_allows() {
     // Streams would wait for the peer, but datagrams do not.
     let connection = a.hub.connections().of_node("b").unwrap().wire.connection().clone();
     for _ in 0..3_500 {
-        connection.send_datagram(Bytes::from_static(b"m")).unwrap();
+        runs.block_on(connection.send_datagram_wait(Bytes::from_static(b"m"))).unwrap();
     }
     runs.block_on(until("they are sent", || connection.stats().frame_tx.datagram == 3_500));
     runs.block_on(a.sender.close());
