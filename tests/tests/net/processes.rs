@@ -134,13 +134,12 @@ fn a_stopped_process_recovers_and_marks_nobody_dead(transport: &'static str) {
 }
 
 fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
-    // A node that is too busy for a handshake warns about that.
-    let cpu = reserve_cpu(60);
+    // A node that is short of CPU time warns about handshakes, and can miss the closed port.
+    let _cpu = reserve_cpu(60);
     let starter = Starter::with_phi(transport, detecting_phi(Duration::from_millis(500)));
     let [a, b, c]: [Process; 3] =
         start(&starter, &["a", "b", "c"], "500").try_into().ok().expect("three");
     expect_live(&[&a, &b, &c], "a b c");
-    drop(cpu);
     c.kill();
     expect_live(&[&a, &b], "a b");
     // They keep trying to reach it.
