@@ -215,6 +215,31 @@ async fn a_sudden_queue_holds_up_no_small_message_and_retransmissions_resume_aft
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_peer_that_only_sends_datagrams_keeps_granting_spare_streams() {
+    let mut pair = Pair::connect(link(50, 0.0), 0).await;
+    // Without an address, so that no failover bypasses the relay.
+    let back = Destination::node("a", []);
+
+    // This keeps using up the 12 spare streams, but is too slow to raise the limit of 20.
+    for (round_trip, messages) in [(50, 5), (1_000, 40)] {
+        pair.relay.set_profile(link(round_trip, 0.0));
+        for _ in 0..messages {
+            pair.transfer(1_300).await;
+            pair.receiver.send(&back, Bytes::from_static(b"gossip")).unwrap();
+            sleep(SECOND).await;
+        }
+    }
+
+    // A message counts as sent once it has a stream.
+    let sent_before = pair.sender.stats().messages_sent;
+    (0..28).for_each(|number| pair.send(number, 1_300));
+    sleep(MS * 10).await;
+
+    assert_eq!(pair.sender.stats().messages_sent - sent_before, 28);
+    assert_eq!(pair.receiver.stats().connections_opened, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_backlog_of_an_outage_neither_arrives_late_nor_delays_current_messages() {
     // The second rate is a node's highest, and uses up all streams. The third also fills the
     // congestion window so early that quinn's next probe comes after the connection's timeout.
