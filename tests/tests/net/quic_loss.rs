@@ -160,11 +160,16 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
         (0..parts).for_each(|_| pair.send(0, len));
         sleep(SECOND * 2).await;
 
+        let mut latencies = Vec::new();
         for number in 1..=5 {
-            // This allows for the link's queue, and for one retransmission.
-            let latency = pair.latency(number).await;
-            assert!(latency < SECOND * 2, "{parts} parts, message {number}: {latency:?}");
+            latencies.push(pair.latency(number).await);
         }
+
+        // This allows for the link's queue, and for one retransmission. The transfer overflows that
+        // queue, so one message may need a second, which takes another 1.1 s.
+        latencies.sort();
+        assert!(latencies[3] < SECOND * 2, "{parts} parts: {latencies:?}");
+        assert!(latencies[4] < SECOND * 4, "{parts} parts: {latencies:?}");
         assert!(pair.receiver.stats().messages_received < parts, "the transfer is still running");
     }
 }
