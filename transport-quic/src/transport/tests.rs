@@ -433,13 +433,15 @@ fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
             b
         });
         let _b = peer.await.unwrap();
-        assert!(
-            a.hub.connections().of_node("b").unwrap().wire.connection().rtt()
-                > Duration::from_secs(1)
-        );
+
+        // quinn itself would wait for at least three round trips.
+        let limit = Duration::from_secs(2);
+        let round_trip = a.hub.connections().of_node("b").unwrap().wire.connection().rtt();
+        assert!(round_trip * 3 > limit, "{round_trip:?}");
+
         a.hub.connections().of_node("b").unwrap().close(CloseCode::Normal, "");
         assert_eq!(held(&a), 1);
-        sleep(Duration::from_secs(2)).await;
+        sleep(limit).await;
         assert_eq!(held(&a), 0);
     });
 }
