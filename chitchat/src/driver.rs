@@ -184,7 +184,7 @@ impl Driver {
     fn push_last_writes(&mut self) -> Result<(), CloseReason> {
         let transmits = {
             let mut core = self.shared.core()?;
-            core.node.handle_timeout(Timestamp::MAX);
+            core.node.push_before_stop();
             take_transmits(&mut core.node)
         };
 

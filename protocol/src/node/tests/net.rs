@@ -172,6 +172,7 @@ impl Net {
 
     /// Stops the node of a host, and waits until none of its messages is in transit.
     pub(super) fn stop(&mut self, host: usize) {
+        self.drain(host);
         self.hosts[host].node = None;
         self.run_for(Duration::from_millis(10));
     }

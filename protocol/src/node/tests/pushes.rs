@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use crate::node::Node;
 use crate::test_size::quick_or_full;
+use crate::time::Timestamp;
 
 use super::net::{INTERVAL, Net, Sent, Sort, range};
 
@@ -26,7 +28,7 @@ fn pushes(net: &Net) -> impl Iterator<Item = &Sent> {
 /// Returns the number of nodes that have this value of the first node's key.
 fn having(net: &Net, key: &str, value: &str) -> usize {
     let running = net.hosts.iter().filter_map(|host| host.node.as_ref());
-    let state = |node: &crate::Node| {
+    let state = |node: &Node| {
         node.snapshot().node("node-0").and_then(|state| state.get(key).map(str::to_owned))
     };
     running.filter(|node| state(node).as_deref() == Some(value)).count()
@@ -211,6 +213,31 @@ fn a_leave_does_not_cancel_the_push_of_the_last_write() {
     let knows =
         |host: usize| net.node(host).snapshot().node("node-0").unwrap().get("key") == Some("value");
     assert!((1..8).all(knows), "the write comes with the leave");
+}
+
+/// Returns how many of three peers get a write that is still waiting when its node stops.
+fn reached_by_last_write(prepare_to_stop: impl FnOnce(&mut Node)) -> usize {
+    let mut net = settled(11, 4);
+    net.write(0, "key", Some("first"));
+    net.run_for(Duration::from_millis(10));
+    net.write(0, "key", Some("last"));
+
+    prepare_to_stop(net.node_mut(0));
+    assert_eq!(net.node(0).now, net.now, "the node's time stays the same");
+    net.stop(0);
+    net.run_for(INTERVAL * 4);
+    having(&net, "key", "last")
+}
+
+#[test]
+fn a_waiting_write_is_lost_unless_it_is_pushed_before_the_stop() {
+    assert_eq!(reached_by_last_write(|_| {}), 0);
+    assert_eq!(reached_by_last_write(Node::push_before_stop), 3);
+}
+
+#[test]
+fn a_timeout_at_the_maximum_timestamp_pushes_before_the_stop_too() {
+    assert_eq!(reached_by_last_write(|node| node.handle_timeout(Timestamp::MAX)), 3);
 }
 
 /// Deletions, watermarks and truncation must work the same in pushes and rounds.
