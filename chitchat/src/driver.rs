@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat_protocol::{
-    Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, Target,
-    Timestamp, Transmit,
+    Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, PathInfo,
+    Target, Timestamp, Transmit,
 };
 use chitchat_transport::{
     CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
@@ -259,21 +259,17 @@ impl Driver {
     }
 
     fn deliver_message(&mut self, message: InboundMessage) -> Result<(), CloseReason> {
-        let is_multiplexed = message.is_multiplexed();
-        let has_temporary_port = message.__has_temporary_port;
+        let mut path_info = PathInfo::default();
+        path_info.is_multiplexed = message.is_multiplexed();
+        path_info.has_temporary_port = message.__has_temporary_port;
+
         let path = Path { remote: message.from.remote(), handle: message.from.token() };
         let origin = Origin { path, peer: message.peer.map(NodeId::new) };
         tracing::trace!(remote = %path.remote, len = message.bytes.len(), "received");
 
         let mut core = self.shared.core()?;
         let now = self.shared.clock.now();
-        core.node.__handle_message(
-            &origin,
-            &message.bytes,
-            is_multiplexed,
-            has_temporary_port,
-            now,
-        );
+        core.node.__handle_message(&origin, &message.bytes, path_info, now);
         Ok(())
     }
 

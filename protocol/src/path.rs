@@ -35,6 +35,19 @@ impl Origin {
     }
 }
 
+/// What the transport reports about the path of a message. Not part of the API.
+///
+/// The default describes a transport that reports nothing, such as plain UDP.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct PathInfo {
+    /// Small messages overtake large ones, so gossip does not wait behind bulk data.
+    pub is_multiplexed: bool,
+    /// The path is the connection of a fresh dial, so the sender sees this node at a port on which
+    /// it does not listen.
+    pub has_temporary_port: bool,
+}
+
 /// Where a message goes to.
 #[derive(Clone, Debug)]
 pub struct Target {
