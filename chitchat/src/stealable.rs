@@ -2,8 +2,6 @@
 //!
 //! Tokio puts a woken task into the *LIFO slot* of the current worker, which runs it next. Other
 //! workers cannot steal from that slot, even if they are idle.
-//!
-//! `chitchat-gossip` and `chitchat-compat` each have this file, and a test keeps them identical.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,12 +12,13 @@ use tokio::runtime::Handle;
 use tokio::task;
 
 /// Returns the current runtime, if one of its workers can take over from another.
-pub(crate) fn runtime_with_several_workers() -> Option<Handle> {
+#[must_use]
+pub fn runtime_with_several_workers() -> Option<Handle> {
     Handle::try_current().ok().filter(|runtime| runtime.metrics().num_workers() > 1)
 }
 
 /// Lets other workers steal the task that the caller has just spawned or woken.
-pub(crate) fn vacate_lifo_slot() {
+pub fn vacate_lifo_slot() {
     // Timers, sockets and other threads also wake tasks, but then no task is running that could
     // block the worker.
     let is_in_task = task::try_id().is_some();
@@ -33,7 +32,7 @@ pub(crate) fn vacate_lifo_slot() {
 ///
 /// That unparks a thread, so use it only for futures that application code can wake. Tokio must
 /// poll the result with the waker of one task.
-pub(crate) async fn stealable<F: Future>(future: F) -> F::Output {
+pub async fn stealable<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     if runtime_with_several_workers().is_none() {
         return future.await;

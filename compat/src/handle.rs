@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use chitchat::__internal::{stealable, vacate_lifo_slot};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
-use crate::stealable::{stealable, vacate_lifo_slot};
 use crate::task::{ViewUpdater, Writer, keep_resolving, resolve};
 use crate::transport::Transport;
 use crate::transport::start::{Nodes, Plan};

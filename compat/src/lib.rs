@@ -20,7 +20,6 @@ mod id;
 mod listeners;
 mod message;
 mod state;
-mod stealable;
 mod task;
 pub mod transport;
 mod value;

@@ -6,14 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::{lookup_host, warn_if_hung};
+use chitchat::__internal::{lookup_host, runtime_with_several_workers, warn_if_hung};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::Chitchat;
 use crate::copies::NativeCopies;
 use crate::earlier_runs::EarlierRuns;
-use crate::stealable::runtime_with_several_workers;
 
 /// The pause after applying writes, if this task can run alongside the program. Without it, a
 /// program that writes in a loop would pass the lock to another thread and back for every write.

@@ -2,8 +2,6 @@
 
 pub mod net;
 
-#[cfg(test)]
-mod copies;
 #[cfg(any(test, doctest))]
 mod documents;
 #[cfg(test)]
