@@ -2,6 +2,11 @@
 //!
 //! Tokio puts a woken task into the *LIFO slot* of the current worker, which runs it next. Other
 //! workers cannot steal from that slot, even if they are idle.
+//!
+//! This module can be removed once tokio lets them (<https://github.com/tokio-rs/tokio/issues/4941>).
+//! Version 1.51.0 did, but that was reverted because it slowed down other workloads. The runtime's
+//! `Builder::disable_lifo_slot` avoids the problem too, but it requires `tokio_unstable`, and only
+//! the application can call it.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -8,6 +8,10 @@
 //!
 //! A wake from outside the runtime unparks a worker, which runs the node and then takes over the
 //! polling. It has no effect if all workers are blocked, so peers still detect a hung application.
+//!
+//! Tokio's `Builder::enable_eager_driver_handoff` addresses the first case, but it is off by
+//! default, requires `tokio_unstable`, and only the application can call it. This module can be
+//! removed once that is the default, and idle workers can also steal a task that has just yielded.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
