@@ -4,6 +4,9 @@
 //! them, and reports them to a [`SocketObserver`] instead. Under overload, it also filters out new
 //! clients. A *bundle* is a run of datagrams that the kernel handles as one buffer (GSO and GRO).
 
+mod kernel;
+mod raw;
+
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -15,14 +18,13 @@ use std::time::Duration;
 use chitchat_transport::connections::{OpenSocket, OpenSockets};
 use chitchat_transport::errno::{Class, Failure, classify, classify_send};
 use chitchat_transport::{canonical, error_queue};
-use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, ConnectionId, UdpPoller};
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::io::Interest;
 use tokio::time::{Sleep, sleep};
 
-use crate::bundle::{Rest, datagrams_per_buffer, receive};
 use crate::busy::{Action, InitialFilter, is_handshake_response, turned_away_dial};
+use crate::socket::kernel::KernelSocket;
+use crate::socket::raw::RawSocket;
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
 /// datagram, but this many concern the socket. With a much lower number, ICMP errors about a few
@@ -35,10 +37,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// call, so with fewer attempts, errors about dead peers could be blamed on a live one. Each
 /// further attempt costs a system call for every datagram that really cannot be sent.
 const SEND_ATTEMPTS: u32 = 4;
-/// How many ICMP errors to handle before reading datagrams again. Anyone can forge them, so without
-/// a limit, a flood would stop all receiving. A much lower limit would cost a wake-up for every few
-/// errors.
-const ERRORS_AT_ONCE: usize = 64;
 
 /// Receives the events of a socket. Its methods must not block.
 pub(crate) trait SocketObserver: Send + Sync + 'static {
@@ -59,46 +57,28 @@ pub(crate) trait SocketObserver: Send + Sync + 'static {
     fn sends_bundles(&self) -> bool;
 }
 
-/// A bound socket that is not registered with a runtime yet.
+/// A bound socket that has no endpoint yet.
 #[derive(Debug)]
 pub(crate) struct BoundSocket {
-    socket: std::net::UdpSocket,
+    raw: Box<dyn RawSocket>,
     pub(crate) local: SocketAddr,
 }
 
 impl BoundSocket {
     /// Binds `addr`, and requests buffers of `buffer_bytes`. With 0, the system's defaults apply.
     pub(crate) fn bind(addr: SocketAddr, buffer_bytes: usize) -> io::Result<Self> {
-        let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
-        if addr.is_ipv6() {
-            // IPv4 has its own socket.
-            socket.set_only_v6(true)?;
-        }
+        Self::new(Box::new(KernelSocket::bind(addr, buffer_bytes)?))
+    }
 
-        if buffer_bytes > 0 {
-            // Best effort: the host may not allow this size.
-            for granted in [
-                socket.set_recv_buffer_size(buffer_bytes),
-                socket.set_send_buffer_size(buffer_bytes),
-            ] {
-                if let Err(error) = granted {
-                    tracing::debug!(%addr, %error, "cannot enlarge a socket buffer");
-                }
-            }
-        }
-
-        socket.set_nonblocking(true)?;
-        socket.bind(&addr.into())?;
-        let socket: std::net::UdpSocket = socket.into();
-        let local = canonical(socket.local_addr()?);
-        Ok(Self { socket, local })
+    fn new(raw: Box<dyn RawSocket>) -> io::Result<Self> {
+        let local = canonical(raw.local_addr()?);
+        Ok(Self { raw, local })
     }
 }
 
 /// A socket that survives every error.
 pub(crate) struct SteadySocket {
-    io: Arc<tokio::net::UdpSocket>,
-    state: UdpSocketState,
+    raw: Box<dyn RawSocket>,
     observer: Arc<dyn SocketObserver>,
     receiving: Mutex<Receiving>,
     // Declared last, so that the socket counts as open until it is really closed.
@@ -109,29 +89,18 @@ pub(crate) struct SteadySocket {
 #[derive(Default)]
 struct Receiving {
     filter: InitialFilter,
-    /// The remainder of a bundle that did not fit into quinn's buffers.
-    rest: Option<Rest>,
     errors_in_a_row: u32,
     pause: Option<Pin<Box<Sleep>>>,
-    /// Waits for an ICMP error, which does not make the socket readable.
-    icmp_error: Option<Pin<Box<dyn Future<Output = bool> + Send>>>,
 }
 
 impl SteadySocket {
-    /// Registers the socket with the runtime, and counts it in `sockets`.
+    /// Wraps the socket, and counts it in `sockets`.
     pub(crate) fn new(
         bound: BoundSocket,
         observer: Arc<dyn SocketObserver>,
         sockets: &OpenSockets,
-    ) -> io::Result<Self> {
-        let state = UdpSocketState::new((&bound.socket).into())?;
-        let io = Arc::new(tokio::net::UdpSocket::from_std(bound.socket)?);
-        if let Err(error) = error_queue::enable(&io) {
-            tracing::debug!(addr = %bound.local, %error, "cannot ask for ICMP errors");
-        }
-
-        let _open = sockets.add();
-        Ok(Self { io, state, observer, receiving: Mutex::default(), _open })
+    ) -> Self {
+        Self { raw: bound.raw, observer, receiving: Mutex::default(), _open: sockets.add() }
     }
 
     /// Drops further first packets of a client that quinn has refused.
@@ -144,26 +113,6 @@ impl SteadySocket {
         self.receiving.lock().unwrap_or_else(PoisonError::into_inner).filter.close();
     }
 
-    /// Empties the queue of ICMP errors, and wakes the task at the next one.
-    fn poll_icmp_errors(&self, receiving: &mut Receiving, cx: &mut Context<'_>) {
-        let waiting = receiving.icmp_error.get_or_insert_with(|| {
-            let io = Arc::clone(&self.io);
-            Box::pin(async move { io.ready(Interest::ERROR).await.is_ok() })
-        });
-        let Poll::Ready(is_open) = waiting.as_mut().poll(cx) else { return };
-        receiving.icmp_error = None;
-
-        let errors = std::iter::from_fn(|| error_queue::next(&self.io)).take(ERRORS_AT_ONCE);
-        for late in errors.filter(error_queue::LateError::is_refusal) {
-            self.observer.refused(late.addr);
-        }
-
-        // Poll again, to register for the next error.
-        if is_open {
-            cx.waker().wake_by_ref();
-        }
-    }
-
     /// Receives the next bundle, and returns the number of buffers that contain it.
     fn poll_bundle(
         &self,
@@ -173,24 +122,14 @@ impl SteadySocket {
         meta: &mut [RecvMeta],
     ) -> Poll<usize> {
         let count = loop {
-            if let Some(rest) = receiving.rest.take() {
-                break rest.deliver(bufs, meta);
-            }
             if let Some(pause) = &mut receiving.pause {
                 ready!(pause.as_mut().poll(cx));
                 receiving.pause = None;
             }
 
-            let received = match ready!(self.io.poll_recv_ready(cx)) {
-                Ok(()) => self.io.try_io(Interest::READABLE, || {
-                    receive(&self.state, (&*self.io).into(), bufs, meta)
-                }),
-                Err(error) => Err(error),
-            };
-            match received {
-                Ok((count, rest)) => {
+            match ready!(self.raw.poll_bundle(cx, bufs, meta)) {
+                Ok(count) => {
                     receiving.errors_in_a_row = 0;
-                    receiving.rest = rest;
                     break count;
                 }
                 Err(error) => self.handle_recv_error(receiving, classify(&error)),
@@ -253,20 +192,13 @@ impl SteadySocket {
         // Some middleboxes drop packets that are marked for ECN. quinn stops marking only after an
         // acknowledgement, which would never come on such a path.
         let unmarked = Transmit { ecn: None, ..*transmit };
-        self.io.try_io(Interest::WRITABLE, || self.state.try_send((&*self.io).into(), &unmarked))
-    }
-
-    /// Returns whether the runtime considers the socket writable.
-    ///
-    /// After any ICMP error it always does, even while the send buffer is full.
-    fn seems_writable(&self) -> bool {
-        self.io.try_io(Interest::WRITABLE, || Ok(())).is_ok()
+        self.raw.try_send(&unmarked)
     }
 }
 
 impl fmt::Debug for SteadySocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SteadySocket").field("io", &self.io).finish_non_exhaustive()
+        f.debug_struct("SteadySocket").field("raw", &self.raw).finish_non_exhaustive()
     }
 }
 
@@ -281,7 +213,7 @@ impl AsyncUdpSocket for SteadySocket {
             match &sent {
                 Ok(()) => break,
                 Err(error)
-                    if error.kind() == io::ErrorKind::WouldBlock && !self.seems_writable() =>
+                    if error.kind() == io::ErrorKind::WouldBlock && !self.raw.seems_writable() =>
                 {
                     return sent;
                 }
@@ -292,7 +224,7 @@ impl AsyncUdpSocket for SteadySocket {
         let Err(error) = sent else { return Ok(()) };
         let failure = classify_send(&error);
         match failure.class {
-            Class::WouldBlock if !self.seems_writable() => Err(error),
+            Class::WouldBlock if !self.raw.seems_writable() => Err(error),
             // Treat the next two cases as a lost datagram. In the first, we cannot wait for room,
             // so quinn would retry in a busy loop. The second is a full queue of the interface,
             // which Linux reports only because we have enabled ICMP errors.
@@ -314,9 +246,7 @@ impl AsyncUdpSocket for SteadySocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let mut receiving = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
-        if error_queue::EXISTS {
-            self.poll_icmp_errors(&mut receiving, cx);
-        }
+        self.raw.poll_refusals(cx, &|addr| self.observer.refused(addr));
 
         // quinn reads for only 50 µs before it lets all other tasks run, but it takes a whole batch.
         // With a single datagram per batch, a node on a busy runtime would fall behind its peers.
@@ -334,21 +264,21 @@ impl AsyncUdpSocket for SteadySocket {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.io.local_addr()
+        self.raw.local_addr()
     }
 
     fn max_transmit_segments(&self) -> usize {
         // quinn keeps a buffer for this many datagrams per connection, even if it only ever sends
         // one. So allow more than one only while there is bulk.
-        if self.observer.sends_bundles() { self.state.max_gso_segments() } else { 1 }
+        if self.observer.sends_bundles() { self.raw.max_transmit_segments() } else { 1 }
     }
 
     fn max_receive_segments(&self) -> usize {
-        datagrams_per_buffer(&self.state)
+        self.raw.max_receive_segments()
     }
 
     fn may_fragment(&self) -> bool {
-        self.state.may_fragment()
+        self.raw.may_fragment()
     }
 }
 
@@ -361,14 +291,13 @@ struct Writable {
 impl UdpPoller for Writable {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // quinn asks before each attempt to send.
-        if self.socket.seems_writable() {
+        if self.socket.raw.seems_writable() {
             self.waiting = None;
             return Poll::Ready(Ok(()));
         }
 
-        let socket = Arc::clone(&self.socket);
-        let waiting =
-            self.waiting.get_or_insert_with(|| Box::pin(async move { socket.io.writable().await }));
+        let Self { socket, waiting } = &mut *self;
+        let waiting = waiting.get_or_insert_with(|| socket.raw.writable());
         let ready = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
         Poll::Ready(ready)

@@ -118,8 +118,7 @@ impl QuicTransport {
             let reset_key = reset_key.ok_or(NoCipherSuite).map_err(config_error)?;
 
             let observer = Arc::new(Observer(Arc::downgrade(&hub)));
-            let socket =
-                Arc::new(SteadySocket::new(socket, observer, &quic.sockets).map_err(bind_error)?);
+            let socket = Arc::new(SteadySocket::new(socket, observer, &quic.sockets));
             let endpoint = Endpoint::new_with_abstract_socket(
                 quic.setup.endpoint(Arc::new(reset_key)),
                 Some((*server).clone()),

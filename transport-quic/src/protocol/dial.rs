@@ -106,7 +106,7 @@ fn spare_endpoint<P: Includes<Quic>>(
     let reset_key =
         ResetKey::new(&quic.tls, bound.local).ok_or(NoCipherSuite).map_err(dial_error)?;
     let observer = Arc::new(Observer(Arc::downgrade(hub)));
-    let socket = SteadySocket::new(bound, observer, &quic.sockets).map_err(dial_error)?;
+    let socket = SteadySocket::new(bound, observer, &quic.sockets);
 
     let config = quic.setup.endpoint(Arc::new(reset_key));
     Endpoint::new_with_abstract_socket(config, None, Arc::new(socket), quic.quinn_tasks.clone())

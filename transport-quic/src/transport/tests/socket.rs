@@ -15,7 +15,6 @@ use crate::socket::{BoundSocket, SteadySocket};
 fn open() -> SteadySocket {
     let bound = BoundSocket::bind("127.0.0.1:0".parse().unwrap(), 0).unwrap();
     SteadySocket::new(bound, Arc::new(Observer::<Quic>(Weak::new())), &OpenSockets::default())
-        .unwrap()
 }
 
 /// The datagrams of the next batch, in eight buffers with room for two each.
