@@ -27,6 +27,7 @@ pub struct ChitchatConfigBuilder {
     random_seed: Option<u64>,
     tokio_clock: bool,
     warns_of_value_limit: bool,
+    wall_clock_ms: Option<u64>,
 }
 
 /// Converts each item to a string.
@@ -46,6 +47,7 @@ impl ChitchatConfigBuilder {
             random_seed: None,
             tokio_clock: false,
             warns_of_value_limit: true,
+            wall_clock_ms: None,
         }
     }
 
@@ -353,6 +355,14 @@ impl ChitchatConfigBuilder {
         self
     }
 
+    /// Replaces the host's wall clock with one that reads this Unix time at startup. Only for this
+    /// repository's tests; not part of the API.
+    #[doc(hidden)]
+    pub fn __wall_clock_ms(mut self, start_ms: u64) -> Self {
+        self.wall_clock_ms = Some(start_ms);
+        self
+    }
+
     /// Validates the settings and returns the configuration.
     ///
     /// Checks that depend on the network or the transport are left to [`spawn`](crate::spawn).
@@ -397,7 +407,7 @@ impl ChitchatConfigBuilder {
             random_seed: self.random_seed,
             tokio_clock: self.tokio_clock,
             warns_of_value_limit: self.warns_of_value_limit,
-            wall_clock_ms: None,
+            wall_clock_ms: self.wall_clock_ms,
         })
     }
 }

@@ -56,6 +56,12 @@ mod stalls;
 mod timer;
 mod transport;
 
+/// For this repository's tests. Not part of the API.
+#[doc(hidden)]
+pub mod __internal {
+    pub use crate::socket::{RawSocket, VirtualNetwork};
+}
+
 #[cfg(feature = "auto")]
 pub use auto::AutoTransport;
 pub use chitchat_transport::connections::ConnectionConfig;

@@ -7,6 +7,7 @@ mod dial;
 mod mtu;
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -29,7 +30,7 @@ use crate::code::varint;
 use crate::link::{QuicLink, QuicWire, drive, note_answers};
 use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
 use crate::setup::Setup;
-use crate::socket::{SocketObserver, SteadySocket};
+use crate::socket::{BoundSocket, SocketObserver, SteadySocket, VirtualNetwork};
 use crate::stalls::Stalls;
 
 pub(crate) use dial::{dial, dial_afresh};
@@ -57,6 +58,8 @@ pub(crate) struct Quic {
     pub(crate) stalls: Stalls,
     /// Counts the bulk messages that are being sent: each of them holds a clone.
     pub(crate) long_messages: Arc<()>,
+    /// `None` for the host's network.
+    network: Option<Arc<dyn VirtualNetwork>>,
     /// An MTU probe is running, or has just run. There is only one at a time.
     examines_mtu: AtomicBool,
     /// Empty when the transport has closed.
@@ -87,7 +90,11 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Quic {
-    pub(crate) fn new(tls: NodeTls, setup: Setup) -> Self {
+    pub(crate) fn new(
+        tls: NodeTls,
+        setup: Setup,
+        network: Option<Arc<dyn VirtualNetwork>>,
+    ) -> Self {
         Self {
             tls,
             setup,
@@ -95,11 +102,25 @@ impl Quic {
             sockets: OpenSockets::default(),
             stalls: Stalls::default(),
             long_messages: Arc::default(),
+            network,
             examines_mtu: AtomicBool::new(false),
             listeners: Mutex::default(),
             dials: Mutex::default(),
             unroutable: Mutex::default(),
         }
+    }
+
+    /// Opens a socket on this transport's network.
+    pub(crate) fn bind(&self, addr: SocketAddr, buffer_bytes: usize) -> io::Result<BoundSocket> {
+        match &self.network {
+            Some(network) => BoundSocket::new(network.bind(addr)?),
+            None => BoundSocket::bind(addr, buffer_bytes),
+        }
+    }
+
+    /// Returns a seed for random choices on a virtual network, and `None` on the host's.
+    pub(crate) fn next_seed(&self) -> Option<u64> {
+        self.network.as_ref().map(|network| network.next_seed())
     }
 
     pub(crate) fn set_listeners(&self, listeners: Vec<Listener>) {

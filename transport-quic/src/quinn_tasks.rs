@@ -90,6 +90,7 @@ impl Runtime for QuinnTasks {
                 sleep(LINGER).await;
             };
             tokio::select! {
+                biased;
                 () = future => {}
                 () = ended => {}
             }

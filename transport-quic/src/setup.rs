@@ -139,8 +139,12 @@ impl Setup {
         Ok(Arc::new(QuicServerConfig::try_from(crypto).map_err(|_| NoCipherSuite)?))
     }
 
-    pub(crate) fn endpoint(&self, reset_key: Arc<ResetKey>) -> EndpointConfig {
+    /// Returns the configuration of an endpoint. A `seed` makes quinn's random choices predictable,
+    /// so it is only for tests.
+    pub(crate) fn endpoint(&self, reset_key: Arc<ResetKey>, seed: Option<u64>) -> EndpointConfig {
         let mut config = EndpointConfig::new(reset_key);
+        config
+            .rng_seed(seed.map(|seed| std::array::from_fn(|index| seed.to_le_bytes()[index % 8])));
         // With quinn's default, this node would not recognise connection ids of its previous run.
         // Peers that use one would get no reset, and their messages would be lost until the
         // connection times out.

@@ -24,7 +24,8 @@ use tokio::time::{Sleep, sleep};
 
 use crate::busy::{Action, InitialFilter, is_handshake_response, turned_away_dial};
 use crate::socket::kernel::KernelSocket;
-use crate::socket::raw::RawSocket;
+
+pub use raw::{RawSocket, VirtualNetwork};
 
 /// After this many errors in a row, receiving pauses briefly. A single error can concern one
 /// datagram, but this many concern the socket. With a much lower number, ICMP errors about a few
@@ -70,7 +71,7 @@ impl BoundSocket {
         Self::new(Box::new(KernelSocket::bind(addr, buffer_bytes)?))
     }
 
-    fn new(raw: Box<dyn RawSocket>) -> io::Result<Self> {
+    pub(crate) fn new(raw: Box<dyn RawSocket>) -> io::Result<Self> {
         let local = canonical(raw.local_addr()?);
         Ok(Self { raw, local })
     }

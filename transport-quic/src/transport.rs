@@ -14,7 +14,7 @@ use crate::config::QuicConfig;
 use crate::protocol::{Listener, Observer, Quic};
 use crate::reset_key::ResetKey;
 use crate::setup::{NoCipherSuite, Setup};
-use crate::socket::{BoundSocket, SteadySocket};
+use crate::socket::{BoundSocket, SteadySocket, VirtualNetwork};
 
 /// QUIC with mutual TLS, over IPv4 and IPv6.
 ///
@@ -32,6 +32,7 @@ use crate::socket::{BoundSocket, SteadySocket};
 pub struct QuicTransport {
     identity: TlsConfig,
     pub(crate) config: QuicConfig,
+    network: Option<Arc<dyn VirtualNetwork>>,
 }
 
 impl QuicTransport {
@@ -40,7 +41,7 @@ impl QuicTransport {
     /// `identity` holds this node's certificate and the CAs that it trusts.
     #[must_use]
     pub fn new(identity: TlsConfig) -> Self {
-        Self { identity, config: QuicConfig::default() }
+        Self { identity, config: QuicConfig::default(), network: None }
     }
 
     /// Creates the transport with the given settings.
@@ -50,7 +51,15 @@ impl QuicTransport {
     /// Returns a [`SettingError`] that names the first setting that is out of range.
     pub fn with_config(identity: TlsConfig, config: QuicConfig) -> Result<Self, SettingError> {
         config.validate()?;
-        Ok(Self { identity, config })
+        Ok(Self { identity, config, network: None })
+    }
+
+    /// Takes all sockets from `network` instead of the operating system. Only for this repository's
+    /// tests; not part of the API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __on_network(self, network: Arc<dyn VirtualNetwork>) -> Self {
+        Self { network: Some(network), ..self }
     }
 }
 
@@ -77,7 +86,7 @@ impl QuicTransport {
     ) -> Result<(ConnectionSender, Arc<Hub<Quic>>, Inbox), OpenError> {
         let quic = self.protocol(&options)?;
         let bind = |addr: &SocketAddr| {
-            BoundSocket::bind(*addr, self.config.socket_buffer_bytes)
+            quic.bind(*addr, self.config.socket_buffer_bytes)
                 .map_err(|error| OpenError::Bind { addr: *addr, error })
         };
         let bound = options.listen.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
@@ -90,7 +99,7 @@ impl QuicTransport {
         options.check_listen()?;
         let tls =
             self.identity.bind(&options.cluster_id, &options.node_id).map_err(config_error)?;
-        Ok(Quic::new(tls, Setup::new(&self.config)))
+        Ok(Quic::new(tls, Setup::new(&self.config), self.network.clone()))
     }
 
     /// Starts a hub that accepts QUIC connections on the `bound` sockets.
@@ -108,7 +117,11 @@ impl QuicTransport {
 
         let quic = hub.protocol.part();
         let server = Arc::new(quic.setup.server(&quic.tls.current()).map_err(config_error)?);
-        let sender = ConnectionSender::start(Arc::clone(&hub))?;
+        let mut sender = ConnectionSender::start(Arc::clone(&hub))?;
+        if let Some(seed) = quic.next_seed() {
+            sender.__set_uses_host_network(false);
+            hub.connections().backoffs.__seed_jitter(seed);
+        }
 
         let mut listeners = Vec::new();
         for socket in bound {
@@ -120,7 +133,7 @@ impl QuicTransport {
             let observer = Arc::new(Observer(Arc::downgrade(&hub)));
             let socket = Arc::new(SteadySocket::new(socket, observer, &quic.sockets));
             let endpoint = Endpoint::new_with_abstract_socket(
-                quic.setup.endpoint(Arc::new(reset_key)),
+                quic.setup.endpoint(Arc::new(reset_key), quic.next_seed()),
                 Some((*server).clone()),
                 socket.clone(),
                 quic.quinn_tasks.clone(),

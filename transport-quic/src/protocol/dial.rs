@@ -18,7 +18,7 @@ use crate::protocol::{Observer, Quic, mtu, verify};
 use crate::quinn_tasks::guarded;
 use crate::reset_key::ResetKey;
 use crate::setup::NoCipherSuite;
-use crate::socket::{BoundSocket, SteadySocket};
+use crate::socket::SteadySocket;
 
 /// No socket can reach the address.
 const NO_SOCKET: ConnectError = ConnectError::Unreachable(UnreachableReason::NetworkUnreachable);
@@ -37,7 +37,9 @@ pub(crate) async fn dial<P: Includes<Quic>>(
     let endpoint = hub.protocol.part().endpoint(local).ok_or(NO_SOCKET)?;
 
     let has_failed_before = hub.connections().backoffs.in_a_row(addr) > 0;
-    if has_failed_before {
+    // The probes use a socket of the operating system.
+    let can_probe = hub.protocol.part().network.is_none();
+    if has_failed_before && can_probe {
         mtu::examine(hub, local, addr);
     }
 
@@ -78,6 +80,7 @@ async fn connect<P: Includes<Quic>>(
         guarded(|| endpoint.connect_with(config, addr, &server_name.to_str()));
     let connecting = connecting.map_err(dial_error)?;
     let connected = tokio::select! {
+        biased;
         connected = connecting => connected,
         Ok(reason) = failure => return Err(ConnectError::Unreachable(reason)),
     };
@@ -101,14 +104,14 @@ fn spare_endpoint<P: Includes<Quic>>(
     let quic = hub.protocol.part();
     let mut local = hub.local_for(addr).ok_or(NO_SOCKET)?;
     local.set_port(0);
-    let bound = BoundSocket::bind(local, 0).map_err(dial_error)?;
+    let bound = quic.bind(local, 0).map_err(dial_error)?;
 
     let reset_key =
         ResetKey::new(&quic.tls, bound.local).ok_or(NoCipherSuite).map_err(dial_error)?;
     let observer = Arc::new(Observer(Arc::downgrade(hub)));
     let socket = SteadySocket::new(bound, observer, &quic.sockets);
 
-    let config = quic.setup.endpoint(Arc::new(reset_key));
+    let config = quic.setup.endpoint(Arc::new(reset_key), quic.next_seed());
     Endpoint::new_with_abstract_socket(config, None, Arc::new(socket), quic.quinn_tasks.clone())
         .map_err(dial_error)
 }

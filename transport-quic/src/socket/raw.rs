@@ -1,4 +1,5 @@
-//! What a [`SteadySocket`](super::SteadySocket) needs from the socket below it.
+//! What a [`SteadySocket`](super::SteadySocket) needs from the socket below it, which is the
+//! kernel's except in this repository's tests.
 
 use std::fmt::Debug;
 use std::io::{self, IoSliceMut};
@@ -8,8 +9,17 @@ use std::task::{Context, Poll};
 
 use quinn::udp::{RecvMeta, Transmit};
 
+/// Replaces the host's network, so that a test can reproduce a run exactly.
+pub trait VirtualNetwork: Debug + Send + Sync + 'static {
+    /// Opens a socket. Port 0 picks a free port.
+    fn bind(&self, addr: SocketAddr) -> io::Result<Box<dyn RawSocket>>;
+
+    /// Returns a seed for random choices that affect the timing or the length of packets.
+    fn next_seed(&self) -> u64;
+}
+
 /// A UDP socket that reports every error. The provided methods suit one whose sends never block.
-pub(crate) trait RawSocket: Debug + Send + Sync + 'static {
+pub trait RawSocket: Debug + Send + Sync + 'static {
     /// Returns the bound address, with its actual port.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lru::LruCache;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
 use crate::connections::jitter::jittered;
@@ -80,6 +82,7 @@ type Target = (SocketAddr, Option<Arc<str>>);
 #[derive(Debug)]
 pub struct Backoffs {
     failing: LruCache<Target, Backoff>,
+    jitter: SmallRng,
 }
 
 impl Default for Backoffs {
@@ -87,11 +90,17 @@ impl Default for Backoffs {
         // `LruCache::new` would allocate the whole capacity up front.
         let mut failing = LruCache::unbounded();
         failing.resize(MAX_ADDRS);
-        Self { failing }
+        Self { failing, jitter: SmallRng::from_rng(&mut rand::rng()) }
     }
 }
 
 impl Backoffs {
+    /// Makes the delays reproducible. Only for this repository's tests; not part of the API.
+    #[doc(hidden)]
+    pub fn __seed_jitter(&mut self, seed: u64) {
+        self.jitter = SmallRng::seed_from_u64(seed);
+    }
+
     /// Records a failed dial.
     ///
     /// `rejected` is true if one side rejected the other. With `absent`, only dials to that node at
@@ -162,7 +171,7 @@ impl Backoffs {
 
         // Ten doublings reach every maximum delay, and the cap keeps the shift from overflowing.
         let wait = first_delay.saturating_mul(1 << doublings.min(10)).min(max_delay);
-        let not_before = now + jittered(wait);
+        let not_before = now + jittered(wait, &mut self.jitter);
         self.failing.put(target, Backoff { in_a_row, times_busy, not_before, cause });
     }
 

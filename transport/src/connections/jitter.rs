@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use rand::RngExt;
+use rand::{Rng, RngExt};
 
 #[cfg(test)]
 thread_local! {
@@ -13,8 +13,8 @@ thread_local! {
 }
 
 /// Returns a random duration between half of `delay` and all of it.
-pub(super) fn jittered(delay: Duration) -> Duration {
-    let factor = rand::rng().random_range(0.5..1.0);
+pub(super) fn jittered(delay: Duration, rng: &mut impl Rng) -> Duration {
+    let factor = rng.random_range(0.5..1.0);
     #[cfg(test)]
     let factor = FIXED.get().unwrap_or(factor);
     delay.mul_f64(factor)

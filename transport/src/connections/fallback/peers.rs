@@ -157,7 +157,7 @@ impl Peers {
             let if_overloaded = std::mem::take(&mut peer.handshake) * HANDSHAKES_PER_RETRY;
             let delay = backoff.max(if_overloaded).min(LONGEST_RETRY);
             // Peers that fell back together must not retry together.
-            now + jittered(delay)
+            now + jittered(delay, &mut rand::rng())
         });
         if now < retry_at {
             return false;
