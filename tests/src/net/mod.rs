@@ -9,9 +9,10 @@ mod tcp;
 mod tcp_relay;
 
 pub use auto::Auto;
+pub use chitchat_conditions::LinkProfile;
 pub use malicious_member::MaliciousMember;
 pub use quic::{Quic, QuicSession};
-pub use relay::{LinkProfile, UdpRelay};
+pub use relay::UdpRelay;
 pub use rogue::{Credentials, RogueListener, Session, VerifiesNobody, Wire};
 pub use tcp::{TcpSession, TlsTcp};
 pub use tcp_relay::TcpRelay;

@@ -4,10 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
+use chitchat_conditions::{Lane, LinkProfile};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -15,35 +13,6 @@ use tokio::time::{Instant, sleep_until};
 
 /// Larger than any datagram.
 const BUFFER: usize = 65_536;
-
-/// The properties of a link, for each direction.
-#[derive(Clone, Copy, Debug)]
-pub struct LinkProfile {
-    /// Bits per second. `None` for no limit.
-    pub rate: Option<u64>,
-    /// One-way delay.
-    pub delay: Duration,
-    /// Each datagram is delayed by up to this much more, so that later ones overtake it.
-    pub jitter: Duration,
-    /// Bytes that can wait for the link. More are dropped.
-    pub buffer: usize,
-    /// Fraction of datagrams that are lost, from 0 to 1.
-    pub loss: f64,
-}
-
-impl Default for LinkProfile {
-    fn default() -> Self {
-        let (delay, jitter) = (Duration::ZERO, Duration::ZERO);
-        Self { rate: None, delay, jitter, buffer: 1 << 20, loss: 0.0 }
-    }
-}
-
-impl LinkProfile {
-    /// The time that the link takes to transmit so many bytes.
-    pub(super) fn transmission(&self, bytes: usize) -> Duration {
-        Duration::from_nanos(self.rate.map_or(0, |rate| bytes as u64 * 8_000_000_000 / rate))
-    }
-}
 
 /// Relays datagrams between its clients and a target over a simulated link. Stops on drop.
 #[derive(Debug)]
@@ -55,35 +24,26 @@ pub struct UdpRelay {
 }
 
 /// One direction of the link, for one client.
-struct Lane {
+struct Direction {
     profile: watch::Receiver<LinkProfile>,
-    rng: SmallRng,
-    free_at: Instant,
+    lane: Lane,
     departures: mpsc::UnboundedSender<(Instant, Vec<u8>)>,
 }
 
-impl Lane {
+impl Direction {
     fn new(
         profile: watch::Receiver<LinkProfile>,
         seed: u64,
-    ) -> (Lane, mpsc::UnboundedReceiver<(Instant, Vec<u8>)>) {
+    ) -> (Direction, mpsc::UnboundedReceiver<(Instant, Vec<u8>)>) {
         let (departures, waiting) = mpsc::unbounded_channel();
-        let rng = SmallRng::seed_from_u64(seed);
-        (Lane { profile, rng, free_at: Instant::now(), departures }, waiting)
+        (Direction { profile, lane: Lane::new(seed), departures }, waiting)
     }
 
     fn pass(&mut self, datagram: &[u8]) {
-        let profile = *self.profile.borrow();
-        let now = Instant::now();
-        let start = self.free_at.max(now);
-        if start - now > profile.transmission(profile.buffer) || self.rng.random_bool(profile.loss)
-        {
-            return;
+        if let Some(due) = self.lane.pass(&self.profile.borrow(), datagram.len()) {
+            // Fails only after the relay has stopped.
+            let _ = self.departures.send((due, datagram.to_vec()));
         }
-        self.free_at = start + profile.transmission(datagram.len());
-        let delay = profile.delay + profile.jitter.mul_f64(self.rng.random());
-        // Fails only after the relay has stopped.
-        let _ = self.departures.send((self.free_at + delay, datagram.to_vec()));
     }
 }
 
@@ -145,7 +105,7 @@ async fn run(
     target: watch::Receiver<SocketAddr>,
     seed: u64,
 ) {
-    let mut clients: HashMap<SocketAddr, Lane> = HashMap::new();
+    let mut clients: HashMap<SocketAddr, Direction> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; BUFFER];
     loop {
@@ -155,10 +115,11 @@ async fn run(
             let bound = UdpSocket::bind(SocketAddr::new(ip, 0)).await;
             let Ok(upstream) = bound.map(Arc::new) else { continue };
             let number = clients.len() as u64 * 2;
-            let (there, waiting) = Lane::new(profile.clone(), seed.wrapping_add(number));
+            let (there, waiting) = Direction::new(profile.clone(), seed.wrapping_add(number));
             let target = target.clone();
             tasks.spawn(deliver(waiting, Arc::clone(&upstream), move || *target.borrow()));
-            let (mut back, waiting) = Lane::new(profile.clone(), seed.wrapping_add(number + 1));
+            let (mut back, waiting) =
+                Direction::new(profile.clone(), seed.wrapping_add(number + 1));
             tasks.spawn(deliver(waiting, Arc::clone(&socket), move || client));
             tasks.spawn(async move {
                 let mut buffer = vec![0; BUFFER];
@@ -170,8 +131,8 @@ async fn run(
             });
             clients.insert(client, there);
         }
-        if let Some(lane) = clients.get_mut(&client) {
-            lane.pass(&buffer[..len]);
+        if let Some(there) = clients.get_mut(&client) {
+            there.pass(&buffer[..len]);
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::relay::LinkProfile;
+use super::LinkProfile;
 
 /// Bytes to read at once: less than the link transmits in a millisecond.
 const CHUNK: usize = 4 << 10;

@@ -1,20 +1,16 @@
-//! A large state crosses a long link over QUIC, in virtual time, which quinn follows.
+//! A large state crosses a long link over QUIC, on the in-memory network.
 
 #![allow(clippy::print_stdout, reason = "the figures are of interest")]
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat::quic::QuicTransport;
-use chitchat::tls::ClusterCa;
-use chitchat::transport::{
-    Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
-};
-use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat::ChitchatHandle;
+use chitchat::transport::{Destination, Inbound, TransportReceiver, TransportSender};
+use chitchat_conditions::{LinkProfile, Network};
 use chitchat_simulation::text_of;
 use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_test_support::wait::soon;
-use chitchat_tests::net::{LinkProfile, UdpRelay};
 use tokio::time::{Instant, sleep};
 
 const MS: Duration = Duration::from_millis(1);
@@ -24,30 +20,22 @@ const VALUE_LEN: usize = 1_000_000;
 fn link(mbit: u64, round_trip_ms: u32, jitter_ms: u32) -> LinkProfile {
     let buffer = (mbit * 125) as usize * round_trip_ms.max(100) as usize;
     let (delay, jitter) = (MS * round_trip_ms / 2, MS * jitter_ms);
-    LinkProfile { rate: Some(mbit * 1_000_000), delay, jitter, buffer, loss: 0.0 }
+    LinkProfile { rate: Some(mbit * 1_000_000), delay, jitter, buffer, ..LinkProfile::default() }
 }
 
-fn transport(ca: &ClusterCa, name: &str) -> QuicTransport {
-    QuicTransport::new(ca.issue(name).unwrap().tls_config().unwrap())
-}
-
-async fn node(ca: &ClusterCa, name: &str, seeds: &[String]) -> ChitchatHandle {
-    // Without a usable address, the relay stays the only path.
-    let config = ChitchatConfig::builder("far", name).listen(["127.0.0.1:0"]);
-    let config = config.advertise(["[::1]:7280"]).seeds(seeds).tokio_clock().build().unwrap();
-    chitchat::spawn(config, transport(ca, name)).await.unwrap()
+fn node(network: &Network, name: &str, seed: Option<&ChitchatHandle>) -> ChitchatHandle {
+    network.add_host().spawn(name, |config| config.seeds(seed.map(|seed| seed.local_addrs()[0])))
 }
 
 /// The time until a new node has so many values.
 async fn join(link: LinkProfile, values: usize, seed: u64) -> Duration {
-    let ca = ClusterCa::generate("far").unwrap();
-    let owner = node(&ca, "owner", &[]).await;
+    let network = Network::new(link, seed);
+    let owner = node(&network, "owner", None);
     owner
         .set_many((0..values).map(|key| (key.to_string(), text_of(VALUE_LEN, key as u64))))
         .unwrap();
-    let relay = UdpRelay::new(owner.local_addrs()[0], link, seed).await.unwrap();
     let begin = Instant::now();
-    let joiner = node(&ca, "joiner", &[relay.addr().to_string()]).await;
+    let joiner = node(&network, "joiner", Some(&owner));
     while joiner.snapshot().node("owner").is_none_or(|state| state.num_key_values() < values) {
         assert!(begin.elapsed() < 120_000 * MS, "{link:?}: {:?}", joiner.stats());
         sleep(10 * MS).await;
@@ -59,15 +47,11 @@ async fn join(link: LinkProfile, values: usize, seed: u64) -> Duration {
 /// The time in which the transport alone carries as many bytes, with its queue always full, on the
 /// same link without reordering.
 async fn download(link: LinkProfile, values: usize) -> Duration {
-    let ca = ClusterCa::generate("far").unwrap();
-    let open = |name| {
-        transport(&ca, name).open(OpenOptions::new("far", name, vec![([127, 0, 0, 1], 0).into()]))
-    };
-    let ((sender, _keep), (receiver, mut inbox)) =
-        (open("a").await.unwrap(), open("b").await.unwrap());
-    let link = LinkProfile { jitter: Duration::ZERO, ..link };
-    let relay = UdpRelay::new(receiver.local_addrs()[0], link, 1).await.unwrap();
-    let (to, message) = (Destination::node("b", [relay.addr()]), Bytes::from(vec![0; 62_500]));
+    let network = Network::new(LinkProfile { jitter: Duration::ZERO, ..link }, 1);
+    let (sender, _keep) = network.add_host().open("a").await;
+    let (receiver, mut inbox) = network.add_host().open("b").await;
+    let to = Destination::node("b", receiver.local_addrs());
+    let message = Bytes::from(vec![0; 62_500]);
     let count = values * VALUE_LEN / message.len();
     let (begin, mut sent, mut arrived) = (Instant::now(), 0, 0);
     while arrived < count {
@@ -115,10 +99,9 @@ async fn reordering_is_not_taken_for_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn a_recurring_large_write_waits_for_neither_a_pull_nor_an_acknowledgement() {
-    let ca = ClusterCa::generate("far").unwrap();
-    let owner = node(&ca, "owner", &[]).await;
-    let relay = UdpRelay::new(owner.local_addrs()[0], link(100, 100, 0), 1).await.unwrap();
-    let reader = node(&ca, "reader", &[relay.addr().to_string()]).await;
+    let network = Network::new(link(100, 100, 0), 1);
+    let owner = node(&network, "owner", None);
+    let reader = node(&network, "reader", Some(&owner));
     let mut latencies = Vec::new();
     for count in 1..=4 {
         sleep(3_000 * MS).await;

@@ -1,0 +1,183 @@
+//! A case, as the words at the start of a row describe it. `README.md` lists them.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use chitchat_conditions::LinkProfile;
+
+/// The round trips between three sites, in addition to that of the uplinks.
+pub(crate) const SITE_ROUND_TRIPS: [([usize; 2], Duration); 3] = [
+    ([0, 1], Duration::from_millis(80)),
+    ([1, 2], Duration::from_millis(150)),
+    ([0, 2], Duration::from_millis(250)),
+];
+
+/// What is timed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scenario {
+    Writes,
+    /// Writes, while all other nodes restart one after the other.
+    Restarts,
+    /// A new node fetches everything that has been written.
+    Join,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Case {
+    pub(crate) scenario: Scenario,
+    pub(crate) seeds: u64,
+    pub(crate) nodes: usize,
+    pub(crate) has_sites: bool,
+
+    round_trip_ms: f64,
+    mbit: f64,
+    queue_ms: f64,
+    burst: usize,
+    jitter_ms: f64,
+    loss_percent: f64,
+
+    pub(crate) bytes: usize,
+    pub(crate) writes: usize,
+    /// The number of writes before the measured ones.
+    pub(crate) warm: usize,
+    /// The mean time between two writes.
+    pub(crate) gap: Duration,
+    /// The number of nodes that take turns to write.
+    pub(crate) writers: usize,
+
+    /// The rate to which the first writer's uplink drops before the measured writes.
+    drop_mbit: Option<f64>,
+    /// The number of outages before each write.
+    pub(crate) outages: usize,
+    /// Whether the first writer sets a small key 50 times per second around those outages.
+    pub(crate) is_busy: bool,
+}
+
+fn ms(value: f64) -> Duration {
+    Duration::from_secs_f64(value / 1_000.0)
+}
+
+impl Case {
+    /// Returns every host's uplink at the start.
+    pub(crate) fn uplink(&self) -> LinkProfile {
+        self.uplink_with(self.mbit)
+    }
+
+    /// Returns the first writer's uplink after its rate has dropped, if it does.
+    pub(crate) fn slowed_uplink(&self) -> Option<LinkProfile> {
+        self.drop_mbit.map(|mbit| self.uplink_with(mbit))
+    }
+
+    fn uplink_with(&self, mbit: f64) -> LinkProfile {
+        LinkProfile {
+            rate: Some((mbit * 1e6) as u64),
+            delay: ms(self.round_trip_ms / 2.0),
+            jitter: ms(self.jitter_ms),
+            buffer: (mbit * 125.0 * self.queue_ms) as usize,
+            burst: self.burst,
+            loss: self.loss_percent / 100.0,
+        }
+    }
+
+    /// Returns whether the network is so bad that some false positives are to be expected.
+    pub(crate) fn is_rare(&self) -> bool {
+        self.drop_mbit.is_some() || self.outages > 0
+    }
+
+    /// Returns the latency of one hop: half a round trip, plus the time to transmit one copy.
+    pub(crate) fn lower_bound(&self) -> Duration {
+        let uplink = self.slowed_uplink().unwrap_or(self.uplink());
+        let copies = if self.scenario == Scenario::Join { self.writes } else { 1 };
+        let bytes = (self.bytes * copies).saturating_sub(uplink.burst);
+
+        // Even the most central site is this far from another one.
+        let distance = if self.has_sites { SITE_ROUND_TRIPS[1].1 / 2 } else { Duration::ZERO };
+        uplink.delay + distance + uplink.transmission(bytes)
+    }
+
+    fn apply(&mut self, word: &str) -> Result<(), String> {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("restarts", "") => self.scenario = Scenario::Restarts,
+            ("join", "") => self.scenario = Scenario::Join,
+            ("sites", "") => self.has_sites = true,
+            ("busy", "") => self.is_busy = true,
+            ("seeds", value) => self.seeds = number(value, 2.0, 1_000.0)?,
+            ("nodes", value) => self.nodes = number(value, 2.0, 250.0)?,
+            ("rtt", value) => self.round_trip_ms = number(value, 0.0, 10_000.0)?,
+            ("mbit", value) => self.mbit = number(value, 0.001, 100_000.0)?,
+            ("queue", value) => self.queue_ms = number(value, 0.0, 60_000.0)?,
+            ("burst", value) => self.burst = number(value, 0.0, 1e7)?,
+            ("jitter", value) => self.jitter_ms = number(value, 0.0, 10_000.0)?,
+            ("loss", value) => self.loss_percent = number(value, 0.0, 50.0)?,
+            ("bytes", value) => self.bytes = number(value, 0.0, 1_048_576.0)?,
+            ("writes", value) => self.writes = number(value, 1.0, 50_000.0)?,
+            ("warm", value) => self.warm = number(value, 0.0, 50_000.0)?,
+            ("gap", value) => self.gap = ms(number(value, 1.0, 600_000.0)?),
+            ("writers", value) => self.writers = number(value, 1.0, 250.0)?,
+            ("drop", value) => self.drop_mbit = Some(number(value, 0.001, 100_000.0)?),
+            ("outages", value) => self.outages = number(value, 0.0, 100.0)?,
+            _ => return Err("unknown word; see tests/conditions/README.md".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+fn number<T: FromStr>(text: &str, min: f64, max: f64) -> Result<T, String> {
+    let is_in_range = text.parse().is_ok_and(|value: f64| (min..=max).contains(&value));
+    let kind = if "0.5".parse::<T>().is_ok() { "number" } else { "whole number" };
+    let value = text.parse().ok().filter(|_| is_in_range);
+    value.ok_or_else(|| format!("expected a {kind} from {min} to {max}"))
+}
+
+impl FromStr for Case {
+    type Err = String;
+
+    fn from_str(words: &str) -> Result<Self, String> {
+        let mut case = Case {
+            scenario: Scenario::Writes,
+            seeds: 4,
+            nodes: 8,
+            has_sites: false,
+            round_trip_ms: 50.0,
+            mbit: 100.0,
+            queue_ms: 100.0,
+            burst: 0,
+            jitter_ms: 0.0,
+            loss_percent: 0.0,
+            bytes: 100,
+            writes: 16,
+            warm: 0,
+            gap: Duration::from_secs(3),
+            writers: usize::MAX,
+            drop_mbit: None,
+            outages: 0,
+            is_busy: false,
+        };
+        for word in words.split_whitespace() {
+            case.apply(word).map_err(|error| format!("'{word}': {error}"))?;
+        }
+
+        let max_writers = if case.scenario == Scenario::Restarts { 1 } else { case.nodes };
+        case.writers = case.writers.min(max_writers);
+        Ok(case)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_word_is_named() {
+        for word in ["rt=5", "nodes=1", "nodes=2.5", "loss=x", "mbit=NaN", "join=1", "bytes"] {
+            let error = format!("rtt=5 {word}").parse::<Case>().unwrap_err();
+            assert!(error.starts_with(&format!("'{word}': ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_lower_bound_is_half_a_round_trip_and_one_copy() {
+        let case: Case = "rtt=150 mbit=1 bytes=20000".parse().unwrap();
+        assert_eq!(case.lower_bound(), Duration::from_millis(75 + 160));
+    }
+}

@@ -1,0 +1,147 @@
+//! The nodes of a run, and the record of what each of them has seen.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use chitchat::{ChitchatHandle, Event, EventStream};
+use chitchat_conditions::{Host, Network};
+use tokio::time::{Instant, sleep};
+
+use crate::case::{Case, SITE_ROUND_TRIPS};
+
+/// What one process has seen.
+#[derive(Debug, Default)]
+struct Record {
+    /// When each write arrived, by its number.
+    arrivals: BTreeMap<usize, Instant>,
+    /// The number of times that it has marked a node dead.
+    deaths: usize,
+}
+
+/// One run of a node.
+struct Process {
+    /// `None` after it has stopped.
+    node: Option<ChitchatHandle>,
+    record: Arc<Mutex<Record>>,
+    /// Only writes from this time on have to reach it.
+    counts_from: Option<Instant>,
+}
+
+pub(crate) struct Cluster {
+    pub(crate) network: Network,
+    pub(crate) hosts: Vec<Host>,
+    has_sites: bool,
+    /// The current process of each host.
+    current: Vec<Process>,
+    stopped: Vec<Process>,
+}
+
+pub(crate) fn node_id(index: usize) -> String {
+    format!("node-{index}")
+}
+
+impl Cluster {
+    pub(crate) fn new(case: &Case, seed: u64) -> Self {
+        let network = Network::new(case.uplink(), seed);
+        for (sites, round_trip) in SITE_ROUND_TRIPS {
+            network.set_distance(sites, round_trip / 2);
+        }
+
+        Self {
+            network,
+            hosts: Vec::new(),
+            has_sites: case.has_sites,
+            current: Vec::new(),
+            stopped: Vec::new(),
+        }
+    }
+
+    /// Starts a node on a new host.
+    pub(crate) fn add_node(&mut self) {
+        let index = self.hosts.len();
+        let host = self.network.add_host();
+        if self.has_sites {
+            host.set_site(index % SITE_ROUND_TRIPS.len());
+        }
+        self.hosts.push(host);
+
+        let process = self.start(index, Some(Instant::now()));
+        self.current.push(process);
+    }
+
+    fn start(&self, index: usize, counts_from: Option<Instant>) -> Process {
+        let seeds = self.hosts.iter().take(2).map(Host::addr);
+        let node = self.hosts[index].spawn(&node_id(index), |config| config.seeds(seeds));
+
+        let record = Arc::default();
+        tokio::spawn(follow(node.events().1, Arc::clone(&record)));
+        Process { node: Some(node), record, counts_from }
+    }
+
+    /// Lets a node leave, and starts it again a second later. Returns when it has caught up.
+    pub(crate) async fn restart(&mut self, index: usize) {
+        let node = self.current[index].node.take().expect("the node is running");
+        node.leave().await.expect("the node leaves");
+        node.shutdown().await.expect("the node stops");
+        sleep(Duration::from_secs(1)).await;
+
+        let process = self.start(index, None);
+        self.stopped.push(std::mem::replace(&mut self.current[index], process));
+        self.node(index).synced().await.expect("the node catches up");
+        self.current[index].counts_from = Some(Instant::now());
+    }
+
+    pub(crate) fn node(&self, index: usize) -> &ChitchatHandle {
+        self.current[index].node.as_ref().expect("the node is running")
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &ChitchatHandle> {
+        self.current.iter().filter_map(|process| process.node.as_ref())
+    }
+
+    pub(crate) fn all_see_all(&self) -> bool {
+        self.nodes().all(|node| node.snapshot().live_nodes().count() == self.hosts.len())
+    }
+
+    /// Returns how long a write took to reach the last node, or `None` if one still lacks it.
+    pub(crate) fn latency(&self, number: usize, written_at: Instant) -> Option<Duration> {
+        let counts =
+            |process: &&Process| process.counts_from.is_some_and(|from| from <= written_at);
+
+        let mut last = written_at;
+        for process in self.current.iter().chain(&self.stopped).filter(counts) {
+            match process.record.lock().unwrap().arrivals.get(&number) {
+                Some(arrived_at) => last = last.max(*arrived_at),
+                None if process.node.is_some() => return None,
+                None => {}
+            }
+        }
+        Some(last - written_at)
+    }
+
+    /// Returns whether any node has marked another dead.
+    pub(crate) fn has_deaths(&self) -> bool {
+        let mut processes = self.current.iter().chain(&self.stopped);
+        processes.any(|process| process.record.lock().unwrap().deaths > 0)
+    }
+}
+
+/// Records the events of a node until it stops. The key of a measured write is its number.
+async fn follow(mut events: EventStream, record: Arc<Mutex<Record>>) {
+    while let Some(event) = events.next().await {
+        let mut record = record.lock().unwrap();
+        let mut note_key = |key: &str| {
+            if let Ok(number) = key.parse() {
+                record.arrivals.entry(number).or_insert_with(Instant::now);
+            }
+        };
+
+        match event.expect("no event is missed") {
+            Event::KeySet { key, .. } => note_key(&key),
+            Event::Joined { state } => state.key_values().for_each(|(key, _)| note_key(key)),
+            Event::Failed { .. } => record.deaths += 1,
+            _ => {}
+        }
+    }
+}

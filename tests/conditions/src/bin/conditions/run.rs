@@ -1,0 +1,218 @@
+//! Runs one case with one seed.
+
+use std::time::Duration;
+
+use chitchat::ChitchatHandle;
+use chitchat_conditions::LinkProfile;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::{Instant, sleep};
+
+use crate::case::{Case, Scenario};
+use crate::cluster::{Cluster, node_id};
+
+/// The time for which a cluster rests after it has formed, and after a series of outages.
+const REST: Duration = Duration::from_secs(10);
+/// After the last write has arrived, its queues can still cause a false positive for this long.
+const LINGER: Duration = Duration::from_secs(5);
+/// Anything that takes longer counts with this time.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+const OUTAGE: Duration = Duration::from_secs(1);
+const BETWEEN_OUTAGES: Duration = Duration::from_secs(3);
+const BUSY_INTERVAL: Duration = Duration::from_millis(20);
+const BETWEEN_RESTARTS: Duration = Duration::from_secs(2);
+
+/// What a run has measured.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Outcome {
+    pub(crate) latencies: Vec<Duration>,
+    /// The bytes that a node has sent per second, until the last write had arrived.
+    pub(crate) traffic: f64,
+    /// The time until all nodes had marked a silent host dead.
+    pub(crate) detection: Duration,
+    pub(crate) has_false_positive: bool,
+}
+
+pub(crate) fn run(case: &Case, seed: u64) -> Outcome {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
+    runtime.block_on(measure(case, seed))
+}
+
+async fn measure(case: &Case, seed: u64) -> Outcome {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut cluster = Cluster::new(case, rng.random());
+    for _ in 0..case.nodes {
+        cluster.add_node();
+        sleep(Duration::from_millis(rng.random_range(1..100))).await;
+    }
+    time_until(|| cluster.all_see_all()).await;
+    sleep(REST).await;
+
+    let nodes = cluster.nodes().take(case.writers).cloned().collect();
+    let mut writers = Writers { case, nodes, rng, written_at: Vec::new() };
+    writers.write_series(case.warm).await;
+    if let Some(uplink) = case.slowed_uplink() {
+        cluster.hosts[0].set_uplink(uplink);
+    }
+    if case.scenario == Scenario::Join {
+        writers.write_series(case.writes).await;
+        writers.latencies(&cluster).await;
+    }
+
+    let began_at = Instant::now();
+    let bytes_before = cluster.network.bytes_sent();
+    let latencies = match case.scenario {
+        Scenario::Writes => time_writes(&cluster, &mut writers).await,
+        Scenario::Restarts => time_writes_during_restarts(&mut cluster, &mut writers).await,
+        Scenario::Join => vec![time_join(&mut cluster, writers.written_at.len()).await],
+    };
+    let bytes = (cluster.network.bytes_sent() - bytes_before) as f64;
+    let traffic = bytes / began_at.elapsed().as_secs_f64() / cluster.hosts.len() as f64;
+
+    sleep(LINGER).await;
+    let has_false_positive = cluster.has_deaths();
+    let detection = time_detection(&cluster).await;
+    Outcome { latencies, traffic, detection, has_false_positive }
+}
+
+/// The nodes that take turns to write.
+struct Writers<'a> {
+    case: &'a Case,
+    nodes: Vec<ChitchatHandle>,
+    rng: SmallRng,
+    /// The time of each write, by its number.
+    written_at: Vec<Instant>,
+}
+
+impl Writers<'_> {
+    /// Writes values that do not compress. The pauses vary, so that they do not match the rounds.
+    async fn write_series(&mut self, count: usize) {
+        for _ in 0..count {
+            let number = self.written_at.len();
+            let letters = (0..self.case.bytes).map(|_| self.rng.random_range('!'..='~'));
+            let value: String = letters.collect();
+
+            self.written_at.push(Instant::now());
+            let writer = &self.nodes[number % self.nodes.len()];
+            writer.set(number.to_string(), value).expect("the write is within the limits");
+            sleep(self.case.gap.mul_f64(self.rng.random_range(0.8..1.2))).await;
+        }
+    }
+
+    /// Waits until the measured writes have arrived, and returns their latencies.
+    async fn latencies(&self, cluster: &Cluster) -> Vec<Duration> {
+        let measured = self.written_at.iter().enumerate().skip(self.case.warm);
+        let latencies = || measured.clone().map(|(number, at)| cluster.latency(number, *at));
+
+        time_until(|| latencies().all(|latency| latency.is_some())).await;
+        latencies().map(|latency| latency.unwrap_or(TIMEOUT)).collect()
+    }
+}
+
+async fn time_writes(cluster: &Cluster, writers: &mut Writers<'_>) -> Vec<Duration> {
+    for _ in 0..writers.case.writes {
+        if writers.case.outages > 0 {
+            cause_outages(cluster, writers.case).await;
+        }
+        writers.write_series(1).await;
+    }
+    writers.latencies(cluster).await
+}
+
+async fn cause_outages(cluster: &Cluster, case: &Case) {
+    let working = case.uplink();
+    let broken = LinkProfile { loss: 1.0, ..working };
+
+    for _ in 0..case.outages {
+        for (uplink, duration) in [(broken, OUTAGE), (working, BETWEEN_OUTAGES)] {
+            cluster.network.set_uplinks(uplink);
+            for step in 0..duration.div_duration_f64(BUSY_INTERVAL) as u32 {
+                if case.is_busy {
+                    cluster.node(0).set("busy", step.to_string()).expect("the write is small");
+                }
+                sleep(BUSY_INTERVAL).await;
+            }
+        }
+    }
+    sleep(REST).await;
+}
+
+async fn time_writes_during_restarts(
+    cluster: &mut Cluster,
+    writers: &mut Writers<'_>,
+) -> Vec<Duration> {
+    let count = writers.case.writes;
+    let restarts = async {
+        for index in 1..cluster.hosts.len() {
+            cluster.restart(index).await;
+            sleep(BETWEEN_RESTARTS).await;
+        }
+    };
+    tokio::join!(biased; restarts, writers.write_series(count));
+    writers.latencies(cluster).await
+}
+
+async fn time_join(cluster: &mut Cluster, keys: usize) -> Duration {
+    cluster.add_node();
+    let joiner = cluster.node(cluster.hosts.len() - 1);
+    let keys_so_far = || joiner.snapshot().nodes().map(|node| node.num_key_values()).sum::<usize>();
+    time_until(|| keys_so_far() >= keys).await
+}
+
+async fn time_detection(cluster: &Cluster) -> Duration {
+    time_until(|| cluster.all_see_all()).await;
+
+    let victim = cluster.hosts.len() - 1;
+    cluster.hosts[victim].silence();
+
+    let victim_id = node_id(victim);
+    let lists_victim = |node: &ChitchatHandle| {
+        node.snapshot().live_nodes().any(|node| node.id().node_id.as_str() == victim_id)
+    };
+    time_until(|| !cluster.nodes().take(victim).any(lists_victim)).await
+}
+
+/// Waits until a condition holds, or until [`TIMEOUT`], and returns how long that took.
+async fn time_until(holds: impl Fn() -> bool) -> Duration {
+    let began_at = Instant::now();
+    while !holds() && began_at.elapsed() < TIMEOUT {
+        sleep(POLL_INTERVAL).await;
+    }
+    began_at.elapsed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_reproduces_a_run_exactly() {
+        let case =
+            "nodes=3 restarts loss=5 jitter=10 bytes=6000 writes=6 gap=1000".parse().unwrap();
+
+        let outcome = run(&case, 1);
+
+        assert_eq!(run(&case, 1), outcome);
+        assert_ne!(run(&case, 2), outcome);
+    }
+
+    #[test]
+    fn a_small_write_between_two_nodes_takes_half_a_round_trip() {
+        let outcome = run(&"nodes=2 rtt=100 writes=2".parse().unwrap(), 1);
+
+        assert_eq!(outcome.latencies, [Duration::from_millis(50); 2]);
+        assert!(!outcome.has_false_positive);
+        assert!(outcome.detection > Duration::from_secs(1) && outcome.detection < TIMEOUT);
+    }
+
+    #[test]
+    fn a_writer_whose_uplink_stops_is_a_false_positive() {
+        let outcome = run(&"nodes=2 drop=0.001 writes=1 bytes=3000".parse().unwrap(), 1);
+
+        assert!(outcome.has_false_positive);
+        assert_eq!(outcome.latencies, [TIMEOUT]);
+    }
+}
