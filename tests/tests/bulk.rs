@@ -3,18 +3,20 @@
 #![allow(clippy::print_stdout, reason = "the figures are of interest")]
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chitchat::tls::ClusterCa;
+use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{
-    Destination, Inbound, OpenOptions, SendError, Transport, TransportReceiver, TransportSender,
+    Destination, Inbound, Inbox, OpenOptions, SendError, Transport as _, TransportReceiver as _,
+    TransportSender as _,
 };
+use chitchat_conditions::{LinkProfile, Network};
 use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::size::quick_or_full;
-use chitchat_tests::net::{LinkProfile, Quic, TcpRelay, TlsTcp, UdpRelay, Wire};
+use chitchat_tests::net::{TcpRelay, TlsTcp, Wire as _};
 use tokio::time::{Instant, sleep, timeout};
 
 const GUARD: Duration = Duration::from_secs(180);
@@ -31,13 +33,10 @@ const OVERTAKEN: usize = (RATE as usize / 8) * 40 / 1_000 + 2 * BULK_LEN;
 /// transport limit them to 32 KiB; elsewhere it sets a send buffer of 128 KiB.
 const MORE_UNSENT: usize = if cfg!(target_os = "linux") { 0 } else { (128 - 32) << 10 };
 
-type SenderOf<W> = <<W as Wire>::Transport as Transport>::Sender;
-type ReceiverOf<W> = <<W as Wire>::Transport as Transport>::Receiver;
-
-async fn open<W: Wire>(wire: &W, node_id: &str, ca: &ClusterCa) -> (SenderOf<W>, ReceiverOf<W>) {
+async fn open_tcp(node_id: &str, ca: &ClusterCa) -> (ConnectionSender, Inbox) {
     let identity = ca.issue(node_id).unwrap().tls_config().unwrap();
     let options = OpenOptions::new("bulk", node_id, vec!["127.0.0.1:0".parse().unwrap()]);
-    wire.transport(identity).open(options).await.unwrap()
+    TlsTcp.transport(identity).open(options).await.unwrap()
 }
 
 fn link() -> LinkProfile {
@@ -46,16 +45,26 @@ fn link() -> LinkProfile {
 
 #[tokio::test(start_paused = true)]
 async fn a_small_message_overtakes_the_bulk_before_it_over_quic() {
-    let relay = async |target| UdpRelay::new(target, link(), 1).await.map(|r| (r.addr(), r));
-    a_small_message_overtakes_the_bulk_before_it(Quic, relay, OVERTAKEN).await;
+    let network = Network::new(link(), 1);
+    let (sender, _keep) = network.add_host().open("a").await;
+    let (receiver, inbox) = network.add_host().open("b").await;
+    let to = Destination::node("b", receiver.local_addrs());
+
+    a_small_message_overtakes_the_bulk_before_it(sender, to, inbox, OVERTAKEN).await;
 }
 
 /// Without a limit on the kernel's send buffer, megabytes would be ahead of the message.
 #[test]
 fn a_small_message_overtakes_the_bulk_before_it_over_tcp() {
     in_virtual_time(async {
-        let relay = async |target| TcpRelay::new(target, link()).await.map(|r| (r.addr(), r));
-        a_small_message_overtakes_the_bulk_before_it(TlsTcp, relay, OVERTAKEN + MORE_UNSENT).await;
+        let ca = ClusterCa::generate("bulk").unwrap();
+        let (sender, _keep) = open_tcp("a", &ca).await;
+        let (receiver, inbox) = open_tcp("b", &ca).await;
+        let relay = TcpRelay::new(receiver.local_addrs()[0], link()).await.unwrap();
+        let to = Destination::node("b", [relay.addr()]);
+
+        a_small_message_overtakes_the_bulk_before_it(sender, to, inbox, OVERTAKEN + MORE_UNSENT)
+            .await;
     });
 }
 
@@ -68,17 +77,13 @@ fn small(number: u64) -> Bytes {
 /// Measures how much of the bulk transfer arrives between sending and receiving a small message.
 /// Because the link's bandwidth is known, this corresponds to a time, but does not depend on the
 /// load of the test machine.
-async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
-    wire: W,
-    relay: impl AsyncFnOnce(SocketAddr) -> std::io::Result<(SocketAddr, R)>,
+async fn a_small_message_overtakes_the_bulk_before_it(
+    sender: ConnectionSender,
+    to: Destination,
+    mut inbox: Inbox,
     bound: usize,
 ) {
     let total: usize = quick_or_full(35_000_000, 100_000_000);
-    let ca = ClusterCa::generate("bulk").unwrap();
-    let (sender, _keep) = open(&wire, "a", &ca).await;
-    let (receiver, mut inbox) = open(&wire, "b", &ca).await;
-    let (addr, _relay) = relay(receiver.local_addrs()[0]).await.unwrap();
-    let to = Destination::node("b", [addr]);
     let sender = Arc::new(sender);
     let arrived = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let sent = Arc::new(std::sync::Mutex::new(VecDeque::new()));
@@ -149,9 +154,8 @@ async fn a_small_message_overtakes_the_bulk_before_it<W: Wire, R>(
     delays.sort_unstable();
     let at = |share: usize| overtaken.len() * share / 100;
     println!(
-        "{}: small messages during {total} bytes: {} arrived; delay p50 {:?}, p99 {:?}; bulk that \
+        "small messages during {total} bytes: {} arrived; delay p50 {:?}, p99 {:?}; bulk that \
          arrived meanwhile p50 {}, p99 {} bytes (bound {bound})",
-        W::NAME,
         overtaken.len(),
         delays[at(50)],
         delays[at(99)],

@@ -1,7 +1,7 @@
-//! The limits that the threat model states for QUIC, as a client on a real socket sees them.
+//! The limits that the threat model states for QUIC, as a client sees them.
 //!
-//! A message is either a stream that starts with the message's length, or a datagram, as earlier
-//! releases send.
+//! A message is a stream that starts with the message's length. One that fits into a packet can also
+//! be a datagram, as on slow paths.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -10,13 +10,16 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use chitchat::quic::{QuicConfig, QuicTransport};
-use chitchat::tls::ClusterCa;
+use chitchat::tls::{ClusterCa, NodeTls};
 use chitchat::transport::{Transport, TransportSender as _};
+use chitchat_conditions::{LinkProfile, Network};
 use chitchat_test_support::clock::in_virtual_time;
 use chitchat_test_support::wait::{soon, until};
-use chitchat_tests::net::{LinkProfile, UdpRelay};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connecting, Connection, Endpoint, SendStream, TransportConfig};
+use quinn::{
+    ClientConfig, Connecting, Connection, Endpoint, EndpointConfig, SendStream, TokioRuntime,
+    TransportConfig,
+};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -54,14 +57,7 @@ impl Server {
 
     fn dial_as_member(&self, addr: SocketAddr) -> Connecting {
         let tls = identity(&self.ca, "mallory").bind(CLUSTER, "mallory").unwrap();
-        let crypto = QuicClientConfig::try_from(tls.current().client_config(b"chitchat/1"));
-        let mut transport = TransportConfig::default();
-        transport.send_window(u64::MAX).datagram_send_buffer_size(16 << 10);
-        let mut config = ClientConfig::new(Arc::new(crypto.unwrap()));
-        config.transport_config(Arc::new(transport));
-
-        let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-        endpoint.connect_with(config, addr, "chitchat.invalid").unwrap()
+        dial(&Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap(), &tls, addr)
     }
 
     /// Returns how many messages the server has read from its connections.
@@ -69,6 +65,16 @@ impl Server {
         let stats = self.sender.stats();
         stats.messages_received + stats.dropped_receive_queue_full
     }
+}
+
+fn dial(endpoint: &Endpoint, tls: &NodeTls, addr: SocketAddr) -> Connecting {
+    let crypto = QuicClientConfig::try_from(tls.current().client_config(b"chitchat/1"));
+    let mut transport = TransportConfig::default();
+    transport.send_window(u64::MAX).datagram_send_buffer_size(16 << 10);
+    let mut config = ClientConfig::new(Arc::new(crypto.unwrap()));
+    config.transport_config(Arc::new(transport));
+
+    endpoint.connect_with(config, addr, "chitchat.invalid").unwrap()
 }
 
 /// Polls a future once, so that the server gets no chance to run.
@@ -125,17 +131,25 @@ fn a_member_starts_with_32_streams_and_8_mib_of_buffers() {
 /// Returns how many streams a client can open after it has sent `count` messages, one per `period`,
 /// with a round trip of 200 ms.
 async fn streams_after(count: u64, period: Duration) -> usize {
-    let server = Server::start(QuicConfig::default()).await;
     let link = LinkProfile { delay: Duration::from_millis(100), ..LinkProfile::default() };
-    let relay = UdpRelay::new(server.addr(), link, 0).await.unwrap();
-    let client = server.dial_as_member(relay.addr()).await.unwrap();
+    let network = Network::new(link, 0);
+    let (server, _inbox) = network.add_host().open("alice").await;
+
+    let mut config = EndpointConfig::default();
+    config.rng_seed(Some([0; 32]));
+    let socket = Arc::new(network.add_host().socket());
+    let endpoint = Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime));
+    let tls =
+        chitchat_conditions::identity(0).bind(chitchat_conditions::CLUSTER, "mallory").unwrap();
+    let client = dial(&endpoint.unwrap(), &tls, server.local_addrs()[0]).await.unwrap();
 
     for _ in 0..count {
         send_stream(&client, 100).await;
         sleep(period).await;
     }
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(server.messages_read(), count);
+    let stats = server.stats();
+    assert_eq!(stats.messages_received + stats.dropped_receive_queue_full, count);
 
     let open_stream = || immediately(client.open_uni()).map(Result::unwrap);
     std::iter::from_fn(open_stream).collect::<Vec<_>>().len()

@@ -1,4 +1,4 @@
-//! The QUIC transport on links that lose packets, in virtual time.
+//! The QUIC transport on links that lose packets, on the in-memory network.
 //!
 //! The simulation assumes that a connection retransmits every message. These tests check that the
 //! real transport does, apart from small messages during an outage or on a slow path, and that
@@ -8,21 +8,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat::quic::QuicTransport;
-use chitchat::tls::ClusterCa;
 use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{
-    Destination, Inbound, Inbox, OpenOptions, Transport as _, TransportReceiver as _,
-    TransportSender as _,
+    Destination, Inbound, Inbox, TransportReceiver as _, TransportSender as _,
 };
 use chitchat::{ChitchatHandle, Event};
+use chitchat_conditions::{Host, LinkProfile, Network};
 use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{soon, until};
-use chitchat_tests::net::{LinkProfile, UdpRelay};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-
-use crate::secure::harness::{CLUSTER, config, identity};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -31,11 +26,11 @@ fn link(round_trip_ms: u32, loss: f64) -> LinkProfile {
     LinkProfile { delay: MS * round_trip_ms / 2, loss, ..LinkProfile::default() }
 }
 
-/// A connection through a relay, on which one transport sends numbered messages to another.
+/// A connection on which one transport sends numbered messages to another.
 struct Pair {
     sender: ConnectionSender,
     to: Destination,
-    relay: UdpRelay,
+    network: Network,
     receiver: ConnectionSender,
     inbox: Inbox,
     _sender_inbox: Inbox,
@@ -43,24 +38,17 @@ struct Pair {
 
 impl Pair {
     async fn connect(link: LinkProfile, seed: u64) -> Pair {
-        crate::provide_descriptors();
-        let ca = ClusterCa::generate(CLUSTER).unwrap();
-        let open = |name| {
-            let options = OpenOptions::new(CLUSTER, name, vec![([127, 0, 0, 1], 0).into()]);
-            QuicTransport::new(identity(&ca, name)).open(options)
-        };
-        let (sender, _sender_inbox) = open("a").await.unwrap();
-        let (receiver, inbox) = open("b").await.unwrap();
+        let network = Network::new(LinkProfile { loss: 0.0, ..link }, seed);
+        let (sender, _sender_inbox) = network.add_host().open("a").await;
+        let (receiver, inbox) = network.add_host().open("b").await;
 
-        let lossless = LinkProfile { loss: 0.0, ..link };
-        let relay = UdpRelay::new(receiver.local_addrs()[0], lossless, seed).await.unwrap();
-        let to = Destination::node("b", [relay.addr()]);
-        let mut pair = Pair { sender, to, relay, receiver, inbox, _sender_inbox };
+        let to = Destination::node("b", receiver.local_addrs());
+        let mut pair = Pair { sender, to, network, receiver, inbox, _sender_inbox };
         pair.send(0, 4);
         pair.receive().await;
         sleep(link.delay * 4).await;
 
-        pair.relay.set_profile(link);
+        pair.network.set_uplinks(link);
         pair
     }
 
@@ -137,9 +125,9 @@ async fn past_outages_do_not_slow_down_a_large_message() {
     for period in [MS * 250, MS * 20] {
         let mut pair = Pair::connect(working, 0).await;
         for _ in 0..4 {
-            pair.relay.set_profile(link(100, 1.0));
+            pair.network.set_uplinks(link(100, 1.0));
             pair.send_for(SECOND, period).await;
-            pair.relay.set_profile(working);
+            pair.network.set_uplinks(working);
             pair.send_for(SECOND * 2, period).await;
         }
         pair.send_for(SECOND * 8, period).await;
@@ -154,7 +142,9 @@ async fn past_outages_do_not_slow_down_a_large_message() {
 #[tokio::test(start_paused = true)]
 async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
     // A transfer consists of bulk, or on a slow link of a window of smaller parts.
-    for (parts, len) in [(100, 20_000), (20, 16_000)] {
+    for (parts, len, expected_ms) in
+        [(100, 20_000, [868, 458, 295, 1_604, 491]), (20, 16_000, [508, 491, 491, 491, 492])]
+    {
         let slow = LinkProfile { rate: Some(300_000), buffer: 12_000, ..link(300, 0.02) };
         let mut pair = Pair::connect(slow, 1).await;
         (0..parts).for_each(|_| pair.send(0, len));
@@ -162,14 +152,11 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
 
         let mut latencies = Vec::new();
         for number in 1..=5 {
-            latencies.push(pair.latency(number).await);
+            latencies.push(pair.latency(number).await.as_millis());
         }
 
-        // This allows for the link's queue, and for one retransmission. The transfer overflows that
-        // queue, so one message may need a second, which takes another 1.1 s.
-        latencies.sort();
-        assert!(latencies[3] < SECOND * 2, "{parts} parts: {latencies:?}");
-        assert!(latencies[4] < SECOND * 4, "{parts} parts: {latencies:?}");
+        // A message waits in the link's queue, and may be retransmitted. None takes 2 s.
+        assert_eq!(latencies, expected_ms, "{parts} parts");
         assert!(pair.receiver.stats().messages_received < parts, "the transfer is still running");
     }
 }
@@ -193,7 +180,7 @@ async fn a_sudden_queue_holds_up_no_small_message_and_retransmissions_resume_aft
         let begin = Instant::now();
         let now_ms = || u32::try_from(begin.elapsed().as_millis()).unwrap();
 
-        pair.relay.set_profile(link(2_000, 0.0));
+        pair.network.set_uplinks(link(2_000, 0.0));
         let mut missing = BTreeSet::new();
         while now_ms() < 6_000 || !missing.is_empty() {
             if now_ms() < 6_000 {
@@ -209,9 +196,9 @@ async fn a_sudden_queue_holds_up_no_small_message_and_retransmissions_resume_aft
             assert!(wait < 1_100, "{period:?}: a message took over {wait} ms, and its path 1,000");
         }
 
-        pair.relay.set_profile(link(50, 0.0));
+        pair.network.set_uplinks(link(50, 0.0));
         pair.send_for(SECOND * 4, period).await;
-        pair.relay.set_profile(link(50, 0.1));
+        pair.network.set_uplinks(link(50, 0.1));
         for number in 1..=30 {
             pair.latency(number).await;
         }
@@ -222,12 +209,11 @@ async fn a_sudden_queue_holds_up_no_small_message_and_retransmissions_resume_aft
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_only_sends_datagrams_keeps_granting_spare_streams() {
     let mut pair = Pair::connect(link(50, 0.0), 0).await;
-    // Without an address, so that no failover bypasses the relay.
     let back = Destination::node("a", []);
 
     // This keeps using up the 12 spare streams, but is too slow to raise the limit of 20.
     for (round_trip, messages) in [(50, 5), (1_000, 40)] {
-        pair.relay.set_profile(link(round_trip, 0.0));
+        pair.network.set_uplinks(link(round_trip, 0.0));
         for _ in 0..messages {
             pair.transfer(1_300).await;
             pair.receiver.send(&back, Bytes::from_static(b"gossip")).unwrap();
@@ -254,12 +240,12 @@ async fn the_backlog_of_an_outage_neither_arrives_late_nor_delays_current_messag
         let begin = Instant::now();
         let now_ms = || u32::try_from(begin.elapsed().as_millis()).unwrap();
 
-        pair.relay.set_profile(link(50, 1.0));
+        pair.network.set_uplinks(link(50, 1.0));
         while now_ms() < 2_700 {
             pair.send(now_ms(), 200);
             sleep(period).await;
         }
-        pair.relay.set_profile(working);
+        pair.network.set_uplinks(working);
         let restored_at = now_ms();
 
         let mut current_latency = None;
@@ -278,7 +264,7 @@ async fn the_backlog_of_an_outage_neither_arrives_late_nor_delays_current_messag
         // With a full window, the first message waits for that probe.
         let limit = if period > MS * 100 { 150 } else { 1_000 };
         assert!(current_latency.is_some_and(|ms| ms < limit), "{period:?}: {current_latency:?}");
-        assert!(pair.sender.stats().connections_opened <= connections, "{period:?}");
+        assert_eq!(pair.sender.stats().connections_opened, connections, "{period:?}");
     }
 }
 
@@ -302,7 +288,7 @@ async fn a_dead_peer_does_not_hold_up_the_shutdown() {
     // The peer has just died, or so long ago that the messages have used up all streams.
     for (silence, period) in [(MS * 100, MS * 20), (SECOND * 2, MS * 500), (SECOND * 2, MS * 20)] {
         let pair = Pair::connect(link(50, 0.0), 0).await;
-        pair.relay.set_profile(link(50, 1.0));
+        pair.network.set_uplinks(link(50, 1.0));
         pair.send_for(silence, period).await;
         pair.send(1, 200);
 
@@ -312,6 +298,28 @@ async fn a_dead_peer_does_not_hold_up_the_shutdown() {
         // The close itself is repeated for 300 ms.
         assert!(begin.elapsed() < MS * 330, "{silence:?}, {period:?}: {:?}", begin.elapsed());
     }
+}
+
+/// quinn keeps a task and all buffers for at least three round trips after the close.
+#[tokio::test(start_paused = true)]
+async fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let network = Network::new(link(1_200, 0.0), 0);
+    let (sender, _sender_inbox) = network.add_host().open("a").await;
+    let tasks_without_peer = tasks();
+
+    let (peer, _peer_inbox) = network.add_host().open("b").await;
+    sender.send(&Destination::node("b", peer.local_addrs()), Bytes::from_static(b"hi")).unwrap();
+    sleep(SECOND * 5).await;
+    assert_eq!(peer.stats().messages_received, 1);
+
+    let close_arrives_at = Instant::now() + MS * 600;
+    peer.close().await;
+
+    sleep_until(close_arrives_at + MS * 990).await;
+    assert_eq!(tasks(), tasks_without_peer + 1);
+    sleep_until(close_arrives_at + MS * 1_010).await;
+    assert_eq!(tasks(), tasks_without_peer);
 }
 
 #[tokio::test(start_paused = true)]
@@ -328,18 +336,12 @@ async fn a_burst_just_before_the_shutdown_is_delivered() {
     }
 }
 
-/// Starts nodes that are only reachable through their relays.
-async fn cluster(names: &[&str], link: LinkProfile, seed: u64) -> Vec<(ChitchatHandle, UdpRelay)> {
-    let ca = ClusterCa::generate(CLUSTER).unwrap();
-    let mut nodes: Vec<(ChitchatHandle, UdpRelay)> = Vec::new();
-    for (seed, name) in (seed * 100..).zip(names) {
-        let relay = UdpRelay::new(([127, 0, 0, 1], 0).into(), link, seed).await.unwrap();
-        let first = nodes.first().map_or(relay.addr(), |(_, relay)| relay.addr());
-        let config = config(name).advertise([relay.addr()]).seeds([first]).random_seed(seed);
-        let config = config.gossip_interval(MS * 500).build().unwrap();
-        let node = chitchat::spawn(config, QuicTransport::new(identity(&ca, name))).await.unwrap();
-        relay.set_target(node.local_addrs()[0]);
-        nodes.push((node, relay));
+async fn cluster(network: &Network, names: &[&str]) -> Vec<(ChitchatHandle, Host)> {
+    let mut nodes: Vec<(ChitchatHandle, Host)> = Vec::new();
+    for name in names {
+        let host = network.add_host();
+        let first = nodes.first().map_or(host.addr(), |(_, host)| host.addr());
+        nodes.push((host.spawn(name, |config| config.seeds([first])), host));
     }
 
     let sees_all = |node: &ChitchatHandle| node.snapshot().live_nodes().count() == names.len();
@@ -351,16 +353,17 @@ async fn cluster(names: &[&str], link: LinkProfile, seed: u64) -> Vec<(ChitchatH
 async fn gossip_that_an_outage_has_delayed_revives_no_node_and_is_not_rejected() {
     let working = link(50, 0.0);
     for seed in 0..quick_or_full(2, 10) {
-        let mut nodes = cluster(&["a", "b", "c", "d"], working, seed).await;
+        let network = Network::new(working, seed);
+        let mut nodes = cluster(&network, &["a", "b", "c", "d"]).await;
         sleep(SECOND * 15).await;
         let streams: Vec<_> = nodes[..3].iter().map(|(node, _)| node.events().1).collect();
 
         // The last heartbeats of "d" wait in connections among the others, until those time out.
-        nodes[..3].iter().for_each(|(_, relay)| relay.set_profile(link(50, 1.0)));
+        nodes[..3].iter().for_each(|(_, host)| host.set_uplink(link(50, 1.0)));
         sleep(MS * 600).await;
-        drop(nodes.pop());
+        nodes.pop().unwrap().1.silence();
         sleep(MS * (1_000 + 200 * u32::try_from(seed).unwrap())).await;
-        nodes.iter().for_each(|(_, relay)| relay.set_profile(working));
+        nodes.iter().for_each(|(_, host)| host.set_uplink(working));
         sleep(SECOND * 15).await;
 
         for ((node, _), mut events) in nodes.iter().zip(streams) {
@@ -376,11 +379,12 @@ async fn gossip_that_an_outage_has_delayed_revives_no_node_and_is_not_rejected()
 #[tokio::test(start_paused = true)]
 async fn a_large_write_is_pushed_again_soon_after_an_outage() {
     let working = link(100, 0.0);
-    let nodes = cluster(&["a", "b"], working, 0).await;
+    let network = Network::new(working, 0);
+    let nodes = cluster(&network, &["a", "b"]).await;
     sleep(SECOND * 5).await;
-    nodes.iter().for_each(|(_, relay)| relay.set_profile(link(100, 1.0)));
+    network.set_uplinks(link(100, 1.0));
     sleep(MS * 1_500).await;
-    nodes.iter().for_each(|(_, relay)| relay.set_profile(working));
+    network.set_uplinks(working);
     sleep(SECOND * 6).await;
 
     let begin = Instant::now();

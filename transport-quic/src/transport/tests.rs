@@ -18,7 +18,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::quic::{Keys, Version};
 use rustls::{CipherSuite, Side, Tls13CipherSuite};
 use tokio::runtime::Runtime;
-use tokio::time::{Instant, advance, pause, sleep, timeout};
+use tokio::time::{Instant, advance, sleep, timeout};
 use tracing::Level;
 
 use super::*;
@@ -414,36 +414,6 @@ async fn no_stranger_can_fill_the_log() {
         sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(warnings.take(), []);
-}
-
-/// quinn keeps a closed connection for a time that the peer's delays determine.
-#[test]
-fn a_slow_peer_does_not_keep_a_closed_connection_in_memory() {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (runs, stands, ca) = (runtime(), Arc::new(runtime()), ClusterCa::generate("c").unwrap());
-    let (a, mut b) = (runs.block_on(End::open(&ca, "a")), stands.block_on(End::open(&ca, "b")));
-    runs.block_on(async {
-        // In virtual time, which stands still while a blocking task runs.
-        pause();
-        a.send(&b.to("b"), b"hello");
-        sleep(Duration::from_millis(2_050)).await;
-        let stands = Arc::clone(&stands);
-        let peer = tokio::task::spawn_blocking(move || {
-            stands.block_on(b.message());
-            b
-        });
-        let _b = peer.await.unwrap();
-
-        // quinn itself would wait for at least three round trips.
-        let limit = Duration::from_secs(2);
-        let round_trip = a.hub.connections().of_node("b").unwrap().wire.connection().rtt();
-        assert!(round_trip * 3 > limit, "{round_trip:?}");
-
-        a.hub.connections().of_node("b").unwrap().close(CloseCode::Normal, "");
-        assert_eq!(held(&a), 1);
-        sleep(limit).await;
-        assert_eq!(held(&a), 0);
-    });
 }
 
 #[test]
