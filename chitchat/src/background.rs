@@ -11,9 +11,10 @@ use std::time::Duration;
 use chitchat_transport::unwind::{catch_panic, panic_message};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use self::pool::Pool;
+use crate::clock::is_virtual_time;
 
 /// Work that takes longer is reported. A slow disk or key store needs seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(30);
@@ -51,10 +52,7 @@ pub async fn run_blocking<T: Send + 'static>(
 /// tokio only waits for its own blocking tasks, so this starts one. Otherwise, every timeout in a
 /// test would expire immediately. Returns `None` if tokio's clock follows real time.
 fn hold_paused_clock() -> Option<mpsc::Sender<()>> {
-    let before = std::time::Instant::now();
-    let on_tokio_clock = Instant::now().into_std();
-    let is_real_time = (before..=std::time::Instant::now()).contains(&on_tokio_clock);
-    if is_real_time {
+    if !is_virtual_time() {
         return None;
     }
 

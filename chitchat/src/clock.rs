@@ -62,6 +62,15 @@ impl Clock {
     }
 }
 
+/// Returns whether tokio's clock differs from real time, because a test has paused it.
+#[must_use]
+pub fn is_virtual_time() -> bool {
+    let before = std::time::Instant::now();
+    let on_tokio_clock = Instant::now().into_std();
+    let after = std::time::Instant::now();
+    !(before..=after).contains(&on_tokio_clock)
+}
+
 /// The source of a node's wall-clock time.
 #[derive(Debug)]
 pub(crate) enum WallClock {
