@@ -348,8 +348,11 @@ impl ChitchatConfigBuilder {
 
     /// Uses tokio's clock instead of the system's, so that tests can pause time.
     ///
-    /// Use this with `#[tokio::test(start_paused = true)]`. It is unsuitable for production,
-    /// because tokio's clock may stop while the machine is suspended.
+    /// Use this with `#[tokio::test(start_paused = true)]`. Otherwise the node follows real time, so
+    /// it marks no peer dead and expires no key, and it logs a warning at startup.
+    ///
+    /// It is unsuitable for production, because tokio's clock may stop while the machine is
+    /// suspended.
     pub fn tokio_clock(mut self) -> Self {
         self.tokio_clock = true;
         self

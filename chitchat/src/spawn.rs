@@ -9,7 +9,7 @@ use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
 use tracing::Instrument as _;
 
-use crate::clock::{Clock, WallClock};
+use crate::clock::{Clock, WallClock, is_virtual_time};
 use crate::config::ChitchatConfig;
 use crate::driver::{Driver, issue_credential};
 use crate::error::{CloseReason, ConfigError, SpawnError};
@@ -132,6 +132,12 @@ fn create(
                 && let Some(warning) = value_limit_warning(node.config(), sender.limits())
             {
                 tracing::warn!("{warning}");
+            }
+            if !config.tokio_clock && is_virtual_time() {
+                tracing::warn!(
+                    "tokio's clock has been paused, but this node follows real time, so its \
+                     timeouts do not pass; call `tokio_clock()` on its configuration builder"
+                );
             }
         });
 

@@ -7,6 +7,7 @@ use chitchat::transport::memory::MemoryNetwork;
 use chitchat::transport::{
     Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
+use chitchat::{ChitchatConfig, ChitchatConfigBuilder};
 use chitchat_test_support::log::Log;
 use chitchat_test_support::size::quick_or_full;
 use tracing::Level;
@@ -15,6 +16,27 @@ use crate::common::{live, soon, spawn_at, until, virtual_node};
 
 fn record() -> Log {
     Log::start("", Level::INFO)
+}
+
+/// Starts a node, and returns how many warnings advise the option `tokio_clock`.
+async fn warnings_about_the_clock(config: ChitchatConfigBuilder) -> usize {
+    let lines = record();
+    let _node = spawn_at(&MemoryNetwork::new(1), "10.0.0.1", config).await;
+
+    let warnings = lines.take().into_iter().filter(|(level, _)| *level == Level::WARN);
+    warnings.filter(|(_, line)| line.contains("`tokio_clock()`")).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_ignores_paused_time_warns_at_its_start() {
+    let config = ChitchatConfig::builder("test", "a");
+    assert_eq!(warnings_about_the_clock(config.clone()).await, 1);
+    assert_eq!(warnings_about_the_clock(config.tokio_clock()).await, 0);
+}
+
+#[tokio::test]
+async fn a_node_in_real_time_does_not_warn_about_its_clock() {
+    assert_eq!(warnings_about_the_clock(ChitchatConfig::builder("test", "a")).await, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,8 @@
 //! milliseconds. There are no background tasks: messages wait in the receiver's bounded queue until
 //! they are due.
 //!
+//! A node follows paused time only if you call `tokio_clock()` on its `ChitchatConfigBuilder`.
+//!
 //! ```
 //! use std::time::Duration;
 //! use chitchat_transport::memory::{Conditions, MemoryNetwork};
