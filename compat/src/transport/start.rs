@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use chitchat::__internal::is_virtual_time;
 use chitchat::transport::Transport;
 
 use super::faults::{Fault, Faulty};
@@ -16,7 +17,8 @@ pub struct Plan {
 
 impl Plan {
     pub(crate) fn new(settings: Settings) -> Plan {
-        Plan { settings, faults: Vec::new(), tokio_clock: false }
+        // 0.13 follows paused time on every transport, so its configuration has no option for that.
+        Plan { settings, faults: Vec::new(), tokio_clock: is_virtual_time() }
     }
 
     pub(super) async fn start(self, transport: impl Transport) -> anyhow::Result<Nodes> {

@@ -7,7 +7,7 @@ use chitchat_compat::{ChitchatId, native, spawn_chitchat};
 use rand::distr::Uniform;
 use tokio::time::Instant;
 
-use crate::common::{addr, config, pair, start, until, value};
+use crate::common::{INTERVAL, addr, config, pair, start, until, value};
 
 #[tokio::test(start_paused = true)]
 async fn a_configuration_that_the_original_accepts_starts_a_node() {
@@ -55,6 +55,16 @@ async fn a_ported_node_is_a_member_like_any_other() {
     node.gossip(addr(1)).unwrap();
     let id = ChitchatId::new("ported", 7, addr(1));
     until(&node, "it shows", |view| view.live_nodes().any(|it| *it == id)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_on_a_native_transport_follows_paused_time() {
+    let network = native::transport::memory::MemoryNetwork::new(1);
+    let (seed, node) = pair(&network.transport()).await;
+    node.shutdown().await.unwrap();
+
+    tokio::time::sleep(INTERVAL * 20).await;
+    assert_eq!(seed.with_chitchat(|view| view.dead_nodes().count()).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
