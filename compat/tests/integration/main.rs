@@ -7,6 +7,7 @@ mod common;
 mod earlier_runs;
 mod lifecycle;
 mod migration;
+mod porting;
 mod side_by_side;
 mod slow_socket;
 mod sockets;
