@@ -63,6 +63,8 @@ impl Watcher {
     }
 
     /// Returns the latest snapshot, and marks it as seen.
+    ///
+    /// To read it through a shared reference, without marking it, use `watcher.clone().current()`.
     pub fn current(&mut self) -> Arc<ClusterStateSnapshot> {
         let newest = self.published.newest();
         self.seen = self.scope.count_in(&newest);
