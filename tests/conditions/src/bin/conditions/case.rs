@@ -49,8 +49,8 @@ pub(crate) struct Case {
     drop_mbit: Option<f64>,
     /// The number of outages before each write.
     pub(crate) outages: usize,
-    /// Whether the first writer sets a small key 50 times per second around those outages.
-    pub(crate) is_busy: bool,
+    /// The size of a value that the first writer sets 50 times per second around those outages.
+    pub(crate) busy_bytes: Option<usize>,
 }
 
 fn ms(value: f64) -> Duration {
@@ -100,7 +100,6 @@ impl Case {
             ("restarts", "") => self.scenario = Scenario::Restarts,
             ("join", "") => self.scenario = Scenario::Join,
             ("sites", "") => self.has_sites = true,
-            ("busy", "") => self.is_busy = true,
             ("seeds", value) => self.seeds = number(value, 2.0, 1_000.0)?,
             ("nodes", value) => self.nodes = number(value, 2.0, 250.0)?,
             ("rtt", value) => self.round_trip_ms = number(value, 0.0, 10_000.0)?,
@@ -116,6 +115,7 @@ impl Case {
             ("writers", value) => self.writers = number(value, 1.0, 250.0)?,
             ("drop", value) => self.drop_mbit = Some(number(value, 0.001, 100_000.0)?),
             ("outages", value) => self.outages = number(value, 0.0, 100.0)?,
+            ("busy", value) => self.busy_bytes = Some(number(value, 1.0, 16_000.0)?),
             _ => return Err("unknown word; see tests/conditions/README.md".to_owned()),
         }
         Ok(())
@@ -151,7 +151,7 @@ impl FromStr for Case {
             writers: usize::MAX,
             drop_mbit: None,
             outages: 0,
-            is_busy: false,
+            busy_bytes: None,
         };
         for word in words.split_whitespace() {
             case.apply(word).map_err(|error| format!("'{word}': {error}"))?;

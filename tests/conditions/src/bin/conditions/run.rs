@@ -88,12 +88,16 @@ struct Writers<'a> {
 }
 
 impl Writers<'_> {
-    /// Writes values that do not compress. The pauses vary, so that they do not match the rounds.
+    /// Returns a value that does not compress.
+    fn value(&mut self, len: usize) -> String {
+        (0..len).map(|_| self.rng.random_range('!'..='~')).collect()
+    }
+
+    /// Makes `count` writes. The pauses vary, so that they do not match the rounds.
     async fn write_series(&mut self, count: usize) {
         for _ in 0..count {
             let number = self.written_at.len();
-            let letters = (0..self.case.bytes).map(|_| self.rng.random_range('!'..='~'));
-            let value: String = letters.collect();
+            let value = self.value(self.case.bytes);
 
             self.written_at.push(Instant::now());
             let writer = &self.nodes[number % self.nodes.len()];
@@ -115,23 +119,24 @@ impl Writers<'_> {
 async fn time_writes(cluster: &Cluster, writers: &mut Writers<'_>) -> Vec<Duration> {
     for _ in 0..writers.case.writes {
         if writers.case.outages > 0 {
-            cause_outages(cluster, writers.case).await;
+            cause_outages(cluster, writers).await;
         }
         writers.write_series(1).await;
     }
     writers.latencies(cluster).await
 }
 
-async fn cause_outages(cluster: &Cluster, case: &Case) {
+async fn cause_outages(cluster: &Cluster, writers: &mut Writers<'_>) {
+    let case = writers.case;
     let working = case.uplink();
     let broken = LinkProfile { loss: 1.0, ..working };
 
     for _ in 0..case.outages {
         for (uplink, duration) in [(broken, OUTAGE), (working, BETWEEN_OUTAGES)] {
             cluster.network.set_uplinks(uplink);
-            for step in 0..duration.div_duration_f64(BUSY_INTERVAL) as u32 {
-                if case.is_busy {
-                    cluster.node(0).set("busy", step.to_string()).expect("the write is small");
+            for _ in 0..duration.div_duration_f64(BUSY_INTERVAL) as u32 {
+                if let Some(len) = case.busy_bytes {
+                    cluster.node(0).set("busy", writers.value(len)).expect("the write is small");
                 }
                 sleep(BUSY_INTERVAL).await;
             }
