@@ -6,7 +6,9 @@
 mod drive;
 mod expiry;
 mod flush;
+mod outgoing;
 mod read;
+mod size;
 mod slow_path;
 mod stream_limit;
 mod write;

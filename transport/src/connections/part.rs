@@ -115,6 +115,15 @@ impl<'a, W, PartWire> PartLink<'a, W, PartWire> {
     }
 }
 
+// Deriving these would require them of the type parameters too.
+impl<W, PartWire> Clone for PartLink<'_, W, PartWire> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<W, PartWire> Copy for PartLink<'_, W, PartWire> {}
+
 impl<W, PartWire> Deref for PartLink<'_, W, PartWire> {
     type Target = Link<W>;
 
