@@ -88,9 +88,7 @@ async fn accept_handshake<P: Includes<Quic>>(
     config.crypto = quic.setup.server_crypto(&credentials, &rejection).map_err(|error| {
         ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
     })?;
-    if quic.stalls.persist() {
-        quic.setup.expect_slow_client(&mut config);
-    }
+    config.transport_config(quic.setup.server_transport(quic.stalls.persist()));
 
     let (connecting, guard) = guarded(|| incoming.accept_with(Arc::new(config)));
     let handshake = quic.stalls.watch(async { connecting?.await });

@@ -44,6 +44,8 @@ use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 use quinn_proto::RttEstimator;
 
+use crate::acknowledgements::Acknowledgements;
+
 /// The initial congestion window, in packets.
 const INITIAL_PACKETS: u64 = 32;
 
@@ -58,16 +60,19 @@ const RESTART_AFTER: Duration = Duration::from_secs(3);
 /// A transfer can pause for a few round trips while it waits for credit, and must keep its window.
 const RESTART_ROUND_TRIPS: u32 = 4;
 
-/// Creates the controller of each connection.
-#[derive(Debug)]
-pub(crate) struct Congestion;
+/// Creates the controllers of one connection, which gets a new one whenever its peer moves.
+#[derive(Debug, Default)]
+pub(crate) struct Congestion {
+    acknowledgements: Arc<Acknowledgements>,
+}
 
 impl ControllerFactory for Congestion {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         Box::new(LenientCubic {
             first_window_left: LENIENT_PACKETS * u64::from(mtu),
             first_window_until: now,
-            acknowledgements: 0,
+            acknowledgements: Arc::clone(&self.acknowledgements),
+            min_round_trip: Duration::MAX,
             in_flight: 0,
             largest_flight: 0,
             congested_at: now,
@@ -93,8 +98,8 @@ struct LenientCubic {
     first_window_left: u64,
     /// When the latest packet of the first window was sent.
     first_window_until: Instant,
-    /// The counter behind [`acknowledgements`].
-    acknowledgements: u64,
+    acknowledgements: Arc<Acknowledgements>,
+    min_round_trip: Duration,
     /// The number of unacknowledged bytes.
     in_flight: u64,
     /// The maximum of `in_flight` since the last congestion event.
@@ -129,13 +134,10 @@ impl LenientCubic {
     }
 }
 
-/// Returns a number that changes whenever the peer acknowledges a packet for the first time.
-///
-/// quinn tells only the controller. Its statistics also count repeated ACK frames, which keep
-/// arriving while all our packets are lost.
-pub(crate) fn acknowledgements(connection: &Connection) -> u64 {
-    let controller = connection.congestion_state().into_any();
-    controller.downcast_ref::<LenientCubic>().map_or(0, |cubic| cubic.acknowledgements)
+/// Returns what the controllers of a connection share. This clones the controller, so call it once.
+pub(crate) fn acknowledgements(connection: &Connection) -> Arc<Acknowledgements> {
+    let controller = connection.congestion_state().into_any().downcast::<LenientCubic>();
+    controller.map(|cubic| cubic.acknowledgements).unwrap_or_default()
 }
 
 impl Controller for LenientCubic {
@@ -163,6 +165,7 @@ impl Controller for LenientCubic {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool, rtt: &RttEstimator) {
+        self.min_round_trip = self.min_round_trip.min(now.saturating_duration_since(sent));
         self.round_trip = rtt.get();
         if !idle {
             self.congested_at = now;
@@ -173,7 +176,7 @@ impl Controller for LenientCubic {
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, idle: bool, largest: Option<u64>) {
-        self.acknowledgements += 1;
+        self.acknowledgements.record(self.min_round_trip);
         self.in_flight = in_flight;
         self.cubic.on_end_acks(now, in_flight, idle, largest);
     }
@@ -192,7 +195,8 @@ impl Controller for LenientCubic {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(LenientCubic { cubic: self.cubic.clone_box(), ..*self })
+        let acknowledgements = Arc::clone(&self.acknowledgements);
+        Box::new(LenientCubic { cubic: self.cubic.clone_box(), acknowledgements, ..*self })
     }
 
     fn initial_window(&self) -> u64 {
@@ -210,14 +214,14 @@ mod tests {
 
     #[test]
     fn a_write_of_32_kib_fits_in_the_initial_window() {
-        let controller = Arc::new(Congestion).build(Instant::now(), 1_200);
+        let controller = Arc::new(Congestion::default()).build(Instant::now(), 1_200);
         assert!(controller.window() > 34 << 10);
     }
 
     #[test]
     fn only_a_loss_after_the_first_window_reduces_it() {
         let (first, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
-        let mut controller = Arc::new(Congestion).build(first, 1_200);
+        let mut controller = Arc::new(Congestion::default()).build(first, 1_200);
         let window = controller.window();
         controller.on_sent(first, 10 * 1_200, 9);
         controller.on_sent(later, 1_200, 10);
@@ -229,7 +233,7 @@ mod tests {
 
     /// Returns a controller whose window a loss at `at` has reduced to the minimum.
     fn after_outage(at: Instant) -> Box<dyn Controller> {
-        let mut controller = Arc::new(Congestion).build(at, 1_200);
+        let mut controller = Arc::new(Congestion::default()).build(at, 1_200);
         controller.on_congestion_event(at, at, true, 1_200);
         assert_eq!(controller.window(), 2_400);
         controller

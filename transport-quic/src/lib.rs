@@ -35,6 +35,7 @@
 compile_error!("QUIC needs a crypto provider; enable the feature `aws-lc-rs` or `ring`");
 
 mod accept;
+mod acknowledgements;
 #[cfg(feature = "auto")]
 mod auto;
 mod bundle;

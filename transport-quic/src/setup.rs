@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_tls::Credentials;
-use chitchat_transport::connections::RejectionSlot;
+use chitchat_transport::connections::{ConnectionConfig, RejectionSlot};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::RandomConnectionIdGenerator;
@@ -59,10 +59,9 @@ const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 /// The configurations for new connections.
 #[derive(Debug)]
 pub(crate) struct Setup {
-    dialling: Arc<TransportConfig>,
-    dialling_slow: Arc<TransportConfig>,
-    accepting: Arc<TransportConfig>,
-    accepting_slow: Arc<TransportConfig>,
+    idle_timeout: Duration,
+    /// Only the side that has dialled sends keep-alives.
+    keep_alive: Option<Duration>,
 }
 
 /// The credentials cannot be used for QUIC, because there is no suitable cipher suite of TLS 1.3.
@@ -72,17 +71,8 @@ pub(crate) struct NoCipherSuite;
 
 impl Setup {
     pub(crate) fn new(config: &QuicConfig) -> Self {
-        let slow = |keep_alive| {
-            let mut transport = transport(config, keep_alive);
-            transport.initial_rtt(INITIAL_RTT_IF_SLOW);
-            Arc::new(transport)
-        };
-        Self {
-            dialling_slow: slow(config.connections.keep_alive),
-            accepting_slow: slow(None),
-            dialling: Arc::new(transport(config, config.connections.keep_alive)),
-            accepting: Arc::new(transport(config, None)),
-        }
+        let ConnectionConfig { idle_timeout, keep_alive, .. } = config.connections;
+        Self { idle_timeout, keep_alive }
     }
 
     /// Returns the configuration for one dial.
@@ -101,28 +91,28 @@ impl Setup {
         };
         let crypto = QuicClientConfig::try_from(crypto).map_err(|_| NoCipherSuite)?;
 
-        let transport = if is_slow { &self.dialling_slow } else { &self.dialling };
         let mut config = ClientConfig::new(Arc::new(crypto));
-        config.transport_config(Arc::clone(transport));
+        config.transport_config(transport(self.idle_timeout, self.keep_alive, is_slow));
         Ok(config)
     }
 
     /// Returns the configuration of a listening endpoint. For each client, clone it and add
-    /// [`Self::server_crypto`].
+    /// [`Self::server_crypto`] and [`Self::server_transport`].
     pub(crate) fn server(&self, credentials: &Credentials) -> Result<ServerConfig, NoCipherSuite> {
         let crypto = self.server_crypto(credentials, &RejectionSlot::default())?;
         let mut config = ServerConfig::with_crypto(crypto);
         config
-            .transport_config(Arc::clone(&self.accepting))
+            .transport_config(self.server_transport(false))
             .max_incoming(MAX_INCOMING)
             .incoming_buffer_size(INCOMING_BUFFER)
             .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
         Ok(config)
     }
 
-    /// Adapts the configuration for a client whose answer is expected to be late.
-    pub(crate) fn expect_slow_client(&self, config: &mut ServerConfig) {
-        config.transport_config(Arc::clone(&self.accepting_slow));
+    /// Returns the transport settings for one client. `is_slow` is whether its answer is expected to
+    /// be late.
+    pub(crate) fn server_transport(&self, is_slow: bool) -> Arc<TransportConfig> {
+        transport(self.idle_timeout, None, is_slow)
     }
 
     /// Returns the TLS configuration for one client. If its certificate is rejected, the reason is
@@ -153,8 +143,13 @@ impl Setup {
     }
 }
 
-fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConfig {
-    let idle = u32::try_from(config.connections.idle_timeout.as_millis()).unwrap_or(u32::MAX);
+/// Returns the settings of one connection. They cannot be shared, because of [`Congestion`].
+fn transport(
+    idle_timeout: Duration,
+    keep_alive: Option<Duration>,
+    is_slow: bool,
+) -> Arc<TransportConfig> {
+    let idle = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX);
 
     let mut transport = TransportConfig::default();
     transport
@@ -171,11 +166,11 @@ fn transport(config: &QuicConfig, keep_alive: Option<Duration>) -> TransportConf
         .keep_alive_interval(keep_alive)
         // An idle connection must cost nothing, and probing costs 11 KB for each new one.
         .mtu_discovery_config(None)
-        .congestion_controller_factory(Arc::new(Congestion))
+        .congestion_controller_factory(Arc::new(Congestion::default()))
         .packet_threshold(u32::MAX)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)
-        .initial_rtt(INITIAL_RTT);
-    transport
+        .initial_rtt(if is_slow { INITIAL_RTT_IF_SLOW } else { INITIAL_RTT });
+    Arc::new(transport)
 }
 
 #[cfg(test)]

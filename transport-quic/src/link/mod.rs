@@ -14,6 +14,7 @@ mod stream_limit;
 mod write;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use chitchat_transport::connections::__internal::PartLink;
 use chitchat_transport::connections::{CloseCode, Wire};
 use quinn::Connection;
 
+use crate::acknowledgements::Acknowledgements;
 use crate::code::varint;
 use crate::congestion::acknowledgements;
 use crate::link::flush::Flush;
@@ -36,14 +38,16 @@ pub(crate) type QuicLink<'a, W> = PartLink<'a, W, QuicWire>;
 pub(crate) struct QuicWire {
     connection: Connection,
     flush: Flush,
-    /// The value of [`acknowledgements`] when the first unanswered message was sent.
+    acknowledgements: Arc<Acknowledgements>,
+    /// Their count when the first unanswered message was sent.
     acknowledged_before: AtomicU64,
 }
 
 impl QuicWire {
     pub(crate) fn new(connection: Connection) -> Self {
         let flush = Flush::new(&connection);
-        Self { connection, flush, acknowledged_before: AtomicU64::new(0) }
+        let acknowledgements = acknowledgements(&connection);
+        Self { connection, flush, acknowledgements, acknowledged_before: AtomicU64::new(0) }
     }
 
     #[cfg(test)]
@@ -70,7 +74,7 @@ impl Wire for QuicWire {
     }
 
     fn __is_acknowledged(&self) -> bool {
-        acknowledgements(&self.connection) != self.acknowledged_before.load(Ordering::Relaxed)
+        self.acknowledgements.count() != self.acknowledged_before.load(Ordering::Relaxed)
     }
 
     fn close(&self, code: CloseCode, reason: &str) {
@@ -84,7 +88,7 @@ fn note_sent(link: &QuicLink<'_, impl Wire>) {
     note_answers(link);
 
     if !link.unanswered.holds() {
-        let so_far = acknowledgements(&link.wire.connection);
+        let so_far = link.wire.acknowledgements.count();
         link.wire.acknowledged_before.store(so_far, Ordering::Relaxed);
     }
     link.note_sent();

@@ -19,9 +19,8 @@ const MAX_ROUND_TRIP: Duration = Duration::from_millis(700);
 
 /// Returns whether acknowledgements take too long, or have been missing for that long.
 pub(super) fn is_path_slow(link: &QuicLink<'_, impl Wire>) -> bool {
-    let path = link.wire.connection.stats().path;
-    let limit = MAX_ROUND_TRIP.min(path.min_rtt + MAX_QUEUE);
+    let limit = MAX_ROUND_TRIP.min(link.wire.acknowledgements.min_round_trip() + MAX_QUEUE);
 
     let has_waited = link.unanswered.elapsed(Instant::now()).is_some_and(|wait| wait > limit);
-    path.rtt > limit || (has_waited && !link.wire.__is_acknowledged())
+    link.wire.connection.rtt() > limit || (has_waited && !link.wire.__is_acknowledged())
 }

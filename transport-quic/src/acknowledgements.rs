@@ -1,0 +1,37 @@
+//! What a connection's acknowledgements show. quinn reports them only to the congestion controller,
+//! which shares them with the connection's task through these atomics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(crate) struct Acknowledgements {
+    count: AtomicU64,
+    /// In microseconds.
+    min_round_trip: AtomicU64,
+}
+
+impl Acknowledgements {
+    /// Returns a number that changes whenever the peer acknowledges a packet for the first time.
+    ///
+    /// quinn's statistics also count repeated ACK frames, which keep arriving while all our packets
+    /// are lost.
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns the shortest round trip on the current path.
+    pub(crate) fn min_round_trip(&self) -> Duration {
+        Duration::from_micros(self.min_round_trip.load(Ordering::Relaxed))
+    }
+
+    /// Records an acknowledgement of at least one new packet.
+    pub(crate) fn record(&self, min_round_trip: Duration) {
+        self.min_round_trip.store(micros(min_round_trip), Ordering::Relaxed);
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
