@@ -4,11 +4,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements {
     count: AtomicU64,
     /// In microseconds.
     min_round_trip: AtomicU64,
+    arrived: Notify,
 }
 
 impl Acknowledgements {
@@ -25,10 +29,16 @@ impl Acknowledgements {
         Duration::from_micros(self.min_round_trip.load(Ordering::Relaxed))
     }
 
+    /// Waits for the first acknowledgement after this call.
+    pub(crate) fn next(&self) -> Notified<'_> {
+        self.arrived.notified()
+    }
+
     /// Records an acknowledgement of at least one new packet.
     pub(crate) fn record(&self, min_round_trip: Duration) {
         self.min_round_trip.store(micros(min_round_trip), Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
+        self.arrived.notify_waiters();
     }
 }
 

@@ -13,14 +13,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use quinn::{Connection, ConnectionError, SendStream};
-use tokio::time::timeout;
 
 use crate::link::expiry::lifetime;
 use crate::link::flush::BURST;
 use crate::link::size::{PRIORITIES, Size};
 use crate::link::slow_path::is_path_slow;
 use crate::link::stream_limit::{BULK_STREAMS, MAX_STREAMS, StreamLimit};
-use crate::link::write::send_message;
+use crate::link::write::{send_expiring_message, send_message};
 use crate::link::{QuicLink, note_sent};
 use crate::protocol::Quic;
 
@@ -42,7 +41,7 @@ pub(super) struct Outgoing<'a, P: Includes<Quic>> {
     hub: &'a Hub<P>,
     link: QuicLink<'a, P::Wire>,
     connection: Connection,
-    sending: FuturesUnordered<BoxFuture<'static, Sent>>,
+    sending: FuturesUnordered<BoxFuture<'a, Sent>>,
     /// Streams opened since `sending` was last empty. Each gets a lower priority than the last.
     streams_in_a_row: i32,
     /// The number of bulk messages in `sending`.
@@ -214,11 +213,14 @@ impl<'a, P: Includes<Quic>> Outgoing<'a, P> {
         let long_message_guard =
             (size == Size::Bulk).then(|| Arc::clone(&self.hub.protocol.part().long_messages));
         let lifetime = (size == Size::Packet).then(|| lifetime(&self.connection));
+        let acknowledgements = &self.link.wire.acknowledgements;
         self.sending.push(Box::pin(async move {
-            let sending = send_message(stream, message, priority);
             let is_acknowledged = match lifetime {
-                Some(lifetime) => timeout(lifetime, sending).await.unwrap_or(false),
-                None => sending.await,
+                Some(lifetime) => {
+                    send_expiring_message(stream, message, priority, lifetime, acknowledgements)
+                        .await
+                }
+                None => send_message(stream, message, priority).await,
             };
             drop(long_message_guard);
             Sent { len, is_acknowledged, is_awaited }

@@ -1,8 +1,12 @@
 //! Sends a message on its own stream.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quinn::SendStream;
+use tokio::time::timeout;
 
+use crate::acknowledgements::Acknowledgements;
 use crate::code::STREAM_CUT;
 
 /// Resets a stream that is dropped before it is acknowledged. Otherwise half a message would look
@@ -26,13 +30,49 @@ impl Drop for CutOnDrop {
 /// Returns `false` if the connection closed, or the peer rejected the message.
 pub(super) async fn send_message(stream: SendStream, message: Bytes, priority: i32) -> bool {
     let mut stream = CutOnDrop { stream, complete: false };
-    let Ok(len) = u32::try_from(message.len()) else { return false };
-
-    let mut chunks = [Bytes::copy_from_slice(&len.to_be_bytes()), message];
-    let Ok(()) = stream.stream.set_priority(priority) else { return false };
-    let Ok(()) = stream.stream.write_all_chunks(&mut chunks).await else { return false };
-    let Ok(()) = stream.stream.finish() else { return false };
+    if write(&mut stream.stream, message, priority).await.is_none() {
+        return false;
+    }
 
     stream.complete = matches!(stream.stream.stopped().await, Ok(None));
     stream.complete
+}
+
+/// Like [`send_message`], but abandons the message after `lifetime`.
+///
+/// This must not wait for [`SendStream::stopped`]. quinn does not free that wait when a stream is
+/// reset, so each expired message would use memory for as long as the connection lasts.
+pub(super) async fn send_expiring_message(
+    stream: SendStream,
+    message: Bytes,
+    priority: i32,
+    lifetime: Duration,
+    acknowledgements: &Acknowledgements,
+) -> bool {
+    let mut stream = CutOnDrop { stream, complete: false };
+    let sending = async {
+        write(&mut stream.stream, message, priority).await?;
+        loop {
+            let next = acknowledgements.next();
+            // quinn forgets a stream once all of it is acknowledged.
+            let is_acknowledged = stream.stream.priority().is_err();
+            if is_acknowledged {
+                return Some(());
+            }
+            next.await;
+        }
+    };
+
+    stream.complete = matches!(timeout(lifetime, sending).await, Ok(Some(())));
+    stream.complete
+}
+
+/// Passes the whole message to quinn. Returns `None` if the stream has failed.
+async fn write(stream: &mut SendStream, message: Bytes, priority: i32) -> Option<()> {
+    let len = u32::try_from(message.len()).ok()?;
+    let mut chunks = [Bytes::copy_from_slice(&len.to_be_bytes()), message];
+
+    stream.set_priority(priority).ok()?;
+    stream.write_all_chunks(&mut chunks).await.ok()?;
+    stream.finish().ok()
 }
