@@ -12,6 +12,8 @@ pub(crate) struct Acknowledgements {
     count: AtomicU64,
     /// In microseconds.
     min_round_trip: AtomicU64,
+    /// In microseconds.
+    latest_round_trip: AtomicU64,
     arrived: Notify,
 }
 
@@ -29,13 +31,20 @@ impl Acknowledgements {
         Duration::from_micros(self.min_round_trip.load(Ordering::Relaxed))
     }
 
+    /// Returns the round trip of the packet that was acknowledged last.
+    pub(crate) fn latest_round_trip(&self) -> Option<Duration> {
+        let latest = Duration::from_micros(self.latest_round_trip.load(Ordering::Relaxed));
+        (self.count() > 0).then_some(latest)
+    }
+
     /// Waits for the first acknowledgement after this call.
     pub(crate) fn next(&self) -> Notified<'_> {
         self.arrived.notified()
     }
 
     /// Records an acknowledgement of at least one new packet.
-    pub(crate) fn record(&self, min_round_trip: Duration) {
+    pub(crate) fn record(&self, round_trip: Duration, min_round_trip: Duration) {
+        self.latest_round_trip.store(micros(round_trip), Ordering::Relaxed);
         self.min_round_trip.store(micros(min_round_trip), Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
         self.arrived.notify_waiters();

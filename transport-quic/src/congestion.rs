@@ -73,6 +73,7 @@ impl ControllerFactory for Congestion {
             first_window_until: now,
             acknowledgements: Arc::clone(&self.acknowledgements),
             min_round_trip: Duration::MAX,
+            latest_round_trip: Duration::ZERO,
             in_flight: 0,
             largest_flight: 0,
             congested_at: now,
@@ -100,6 +101,9 @@ struct LenientCubic {
     first_window_until: Instant,
     acknowledgements: Arc<Acknowledgements>,
     min_round_trip: Duration,
+    /// The round trip of the last packet that quinn has reported, which is the newest of an
+    /// acknowledgement. Older ones also look late if an earlier acknowledgement was lost.
+    latest_round_trip: Duration,
     /// The number of unacknowledged bytes.
     in_flight: u64,
     /// The maximum of `in_flight` since the last congestion event.
@@ -165,7 +169,9 @@ impl Controller for LenientCubic {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool, rtt: &RttEstimator) {
-        self.min_round_trip = self.min_round_trip.min(now.saturating_duration_since(sent));
+        self.latest_round_trip = now.saturating_duration_since(sent);
+        self.min_round_trip = self.min_round_trip.min(self.latest_round_trip);
+
         self.round_trip = rtt.get();
         if !idle {
             self.congested_at = now;
@@ -176,7 +182,8 @@ impl Controller for LenientCubic {
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, idle: bool, largest: Option<u64>) {
-        self.acknowledgements.record(self.min_round_trip);
+        self.acknowledgements.record(self.latest_round_trip, self.min_round_trip);
+
         self.in_flight = in_flight;
         self.cubic.on_end_acks(now, in_flight, idle, largest);
     }

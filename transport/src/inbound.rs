@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -60,13 +60,23 @@ pub struct InboundMessage {
     /// dial](crate::Destination::wants_fresh_dial), on which it does not listen. Not part of the API.
     #[doc(hidden)]
     pub __has_temporary_port: bool,
+    /// The round trip of the connection's last acknowledged packet. Not part of the API.
+    #[doc(hidden)]
+    pub __packet_round_trip: Option<Duration>,
 }
 
 impl InboundMessage {
     /// Creates a message from an unverified sender.
     #[must_use]
     pub fn new(bytes: Bytes, from: ReplyPath) -> Self {
-        Self { bytes, from, peer: None, __is_multiplexed: false, __has_temporary_port: false }
+        Self {
+            bytes,
+            from,
+            peer: None,
+            __is_multiplexed: false,
+            __has_temporary_port: false,
+            __packet_round_trip: None,
+        }
     }
 
     /// Marks the sender as authenticated, with the node id `peer`.

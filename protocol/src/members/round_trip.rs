@@ -1,7 +1,7 @@
 //! Estimates the round-trip time to a peer (rules N1, N4 and T2).
 //!
 //! Queues only ever add to a round trip, so the minimum is the *distance*. Whatever a reply takes
-//! beyond that, it has spent waiting on a saturated link or in an inbox.
+//! beyond that, it has spent waiting on a saturated link, in an inbox, or for a retransmission.
 
 use std::time::Duration;
 
@@ -46,23 +46,19 @@ impl RoundTrip {
         now < self.congested_until
     }
 
-    /// Returns whether the latest reply has arrived without waiting in a long queue.
-    pub(crate) fn is_latest_prompt(&self) -> bool {
-        let sample = self.latest.zip(self.min);
-        sample.is_some_and(|(latest, min)| congestion_delay(latest, min, true).is_none())
-    }
-
     /// Records an upper bound on the round-trip time, which can only lower the minimum.
     pub(crate) fn record_bound(&mut self, time: Duration) {
         self.min = Some(self.min.map_or(time, |min| min.min(time)));
     }
 
-    /// Records the time from a request to its reply, and returns whether it indicates congestion.
+    /// Records the time from a request to its reply, and returns whether the reply was late.
     ///
-    /// Unless the peer `was_connected`, the time may include a handshake.
+    /// Unless the peer `was_connected`, the time may include a handshake. If the transport has
+    /// measured a `packet_time`, only that much of it can be a queue on the path.
     pub(crate) fn record_exchange(
         &mut self,
         time: Duration,
+        packet_time: Option<Duration>,
         was_connected: bool,
         now: Timestamp,
     ) -> bool {
@@ -71,9 +67,12 @@ impl RoundTrip {
         self.smoothed = Some(smooth(self.smoothed, time));
         self.min = Some(time.min(min + min / 8 + DRIFT));
 
-        let Some(delay) = congestion_delay(time, min, was_connected) else { return false };
-        self.congested_until = self.congested_until.max(now + delay * CONGESTION_MEMORY);
-        true
+        let time_on_path = packet_time.map_or(time, |packet_time| packet_time.min(time));
+        if let Some(delay) = congestion_delay(time_on_path, min, was_connected) {
+            self.congested_until = self.congested_until.max(now + delay * CONGESTION_MEMORY);
+        }
+
+        congestion_delay(time, min, was_connected).is_some()
     }
 }
 
@@ -98,8 +97,8 @@ mod tests {
     fn only_a_sustained_delay_raises_the_distance() {
         let now = Timestamp::ZERO;
         let mut round_trip = RoundTrip::UNKNOWN;
-        assert!(!round_trip.record_exchange(MS, true, now));
-        assert!(round_trip.record_exchange(300 * MS, true, now));
+        assert!(!round_trip.record_exchange(MS, None, true, now));
+        assert!(round_trip.record_exchange(300 * MS, None, true, now));
         assert!(round_trip.distance() < Some(2 * MS));
         assert_eq!(round_trip.smoothed(), Some(110 * MS / 8), "the outlier is capped");
         assert_eq!(round_trip.latest(), Some(300 * MS));
@@ -107,9 +106,27 @@ mod tests {
             round_trip.is_congested(now + 5_000 * MS)
                 && !round_trip.is_congested(now + 60_000 * MS)
         );
-        let queues = (0..100).filter(|_| round_trip.record_exchange(300 * MS, true, now)).count();
+        let queues =
+            (0..100).filter(|_| round_trip.record_exchange(300 * MS, None, true, now)).count();
         assert!(queues < 50, "{queues}");
         assert_eq!(round_trip.distance(), Some(300 * MS));
-        assert!(!round_trip.record_exchange(900 * MS, false, now), "a handshake");
+        assert!(!round_trip.record_exchange(900 * MS, None, false, now), "a handshake");
+    }
+
+    #[test]
+    fn a_late_reply_marks_the_path_only_as_far_as_its_packets_were_late() {
+        let now = Timestamp::ZERO;
+        let congested_for = |time, packet_time| {
+            let mut round_trip = RoundTrip::UNKNOWN;
+            round_trip.record_exchange(100 * MS, None, true, now);
+            let was_late = round_trip.record_exchange(time, packet_time, true, now);
+            assert_eq!(was_late, time > 100 * MS);
+            round_trip.congested_until.since(now)
+        };
+
+        assert_eq!(congested_for(650 * MS, None), 500 * MS * CONGESTION_MEMORY);
+        assert_eq!(congested_for(650 * MS, Some(250 * MS)), 100 * MS * CONGESTION_MEMORY);
+        assert_eq!(congested_for(650 * MS, Some(100 * MS)), Duration::ZERO);
+        assert_eq!(congested_for(100 * MS, Some(650 * MS)), Duration::ZERO);
     }
 }

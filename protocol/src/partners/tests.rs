@@ -99,7 +99,7 @@ fn only_a_slow_seed_is_spared_the_pushes_of_starts_and_it_still_gets_writes() {
     ["0", "2"].into_iter().for_each(|seed| partners.record_seed(seed));
     for slow in ["2", "4"] {
         let round_trip = &mut members.get_mut(slow).unwrap().contact.round_trip;
-        round_trip.record_exchange(Duration::from_secs(1), true, NOW);
+        round_trip.record_exchange(Duration::from_secs(1), None, true, NOW);
     }
 
     let get_push = |may_dial| {
@@ -117,7 +117,7 @@ fn a_late_reply_ranks_a_relay_behind_its_neighbours_but_ahead_of_distant_peers()
     let ranks = [("0", [1, 1]), ("2", [1, 70]), ("4", [45, 45])].map(|(peer, samples)| {
         let round_trip = &mut members.get_mut(peer).unwrap().contact.round_trip;
         for millis in samples {
-            round_trip.record_exchange(Duration::from_millis(millis), true, NOW);
+            round_trip.record_exchange(Duration::from_millis(millis), None, true, NOW);
         }
         partners.rank_for_push((&members, 0), members.get(peer).unwrap(), true).unwrap()
     });

@@ -395,3 +395,39 @@ async fn a_large_write_is_pushed_again_soon_after_an_outage() {
     // A pull would add a round trip to the 50 ms that the data takes.
     assert!(begin.elapsed() < MS * 150, "{:?}", begin.elapsed());
 }
+
+/// Returns the latency of each write from the first node to the second, in ms.
+async fn time_writes(
+    nodes: &[(ChitchatHandle, Host)],
+    len: usize,
+    count: usize,
+    pause: Duration,
+) -> Vec<u128> {
+    let mut latencies = Vec::new();
+    for number in 0..count {
+        sleep(pause).await;
+
+        let key = format!("{len}-{number}");
+        let begin = Instant::now();
+        nodes[0].0.set(&*key, incompressible(len)).unwrap();
+        let has_arrived = || nodes[1].0.snapshot().node("a").unwrap().get(&key).is_some();
+        until("the write arrives", has_arrived).await;
+        latencies.push(begin.elapsed().as_millis());
+    }
+    latencies
+}
+
+/// A request or reply that was retransmitted is as late as one that has waited in a queue.
+#[tokio::test(start_paused = true)]
+async fn lost_packets_do_not_stop_later_writes_from_being_pushed() {
+    let network = Network::new(link(150, 0.0), 0);
+    let nodes = cluster(&network, &["a", "b"]).await;
+    sleep(SECOND * 5).await;
+    network.set_uplinks(link(150, 0.1));
+    sleep(SECOND * 15).await;
+    network.set_uplinks(link(150, 0.0));
+
+    let latencies = time_writes(&nodes, 5_000, 3, SECOND).await;
+
+    assert_eq!(latencies, [80; 3]);
+}

@@ -65,6 +65,10 @@ impl Wire for AutoWire {
         self.inner().__round_trip()
     }
 
+    fn __packet_round_trip(&self) -> Option<Duration> {
+        self.inner().__packet_round_trip()
+    }
+
     fn __is_acknowledged(&self) -> bool {
         self.inner().__is_acknowledged()
     }

@@ -73,6 +73,10 @@ impl Wire for QuicWire {
         self.connection.rtt()
     }
 
+    fn __packet_round_trip(&self) -> Option<Duration> {
+        self.acknowledgements.latest_round_trip()
+    }
+
     fn __is_acknowledged(&self) -> bool {
         self.acknowledgements.count() != self.acknowledged_before.load(Ordering::Relaxed)
     }

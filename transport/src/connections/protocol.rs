@@ -228,6 +228,13 @@ pub trait Wire: Debug + Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// Returns the round trip of the last acknowledged packet, if the protocol times each packet
+    /// separately. Not part of the API.
+    #[doc(hidden)]
+    fn __packet_round_trip(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns whether small messages overtake large ones that have left the queue.
     ///
     /// The default is `false`. Return `true` if each large message has its own stream, as with QUIC.

@@ -147,6 +147,7 @@ impl<P: Protocol> Hub<P> {
         let mut message = InboundMessage::new(message, link.reply_path());
         message.peer = link.node.verified_node_id().cloned();
         message.__is_multiplexed = link.wire.__is_multiplexed();
+        message.__packet_round_trip = link.wire.__packet_round_trip();
         message.__has_temporary_port = temporary::is_marked(link);
         if let Some(inbox) = &link.inbox {
             self.sink.deliver_by(inbox, message);

@@ -43,7 +43,12 @@ impl Fixture {
             let contact = &mut member.contact;
             contact.set_path(Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 }, now);
             contact.versions = Some(VersionRange::BUILD);
-            contact.round_trip.record_exchange(if id == OWNER { to_owner } else { MS }, true, now);
+            contact.round_trip.record_exchange(
+                if id == OWNER { to_owner } else { MS },
+                None,
+                true,
+                now,
+            );
             members.insert(id.into(), member);
         }
         let settings = Settings::new(&config.limits, LinkLimits::default(), config.gossip_interval);
@@ -114,7 +119,7 @@ fn a_near_peer_that_has_the_log_is_preferred_to_the_fetcher() {
 #[test]
 fn a_late_reply_does_not_make_a_source_distant() {
     let mut fixture = Fixture::new(site()[4], 10 * MS);
-    fixture.member(OWNER).contact.round_trip.record_exchange(FAR, true, Timestamp::ZERO);
+    fixture.member(OWNER).contact.round_trip.record_exchange(FAR, None, true, Timestamp::ZERO);
     assert_eq!(fixture.write(&[OWNER]), OWNER);
 }
 
@@ -147,7 +152,7 @@ fn a_fetcher_that_times_out_behind_a_queue_is_avoided() {
     let [first, second, .., reader] = site();
     let mut fixture = Fixture::new(reader, FAR);
     fixture.write(&[OWNER]);
-    fixture.member(first).contact.round_trip.record_exchange(300 * MS, true, Timestamp::ZERO);
+    fixture.member(first).contact.round_trip.record_exchange(300 * MS, None, true, Timestamp::ZERO);
     assert_eq!(fixture.source_after(distant_fetch_time(0, FAR)), second);
     assert_eq!(fixture.write(&[OWNER]), second);
 }
