@@ -24,17 +24,16 @@
 //! fit into one flight, and always cost an extra round trip. Like Linux's TCP, we let slow start
 //! continue until the window is twice the largest flight.
 //!
-//! # Slow start after a pause
+//! # Losses that say nothing about the window
 //!
-//! Each lost gossip packet shrinks the window, and gossip is too small to grow it again, so an old
-//! outage would slow down the next large write, however much later it comes. Once a connection has
-//! neither lost a packet nor filled its window for a while, we return to slow start, with at least
-//! the initial window. A new connection would start the same way.
+//! Gossip uses little of the window, so a smaller one would not slow it down, and it never grows
+//! the window again. If each lost gossip packet shrank it, an old outage would slow down the next
+//! large write, however much later that comes.
 //!
-//! RFC 9002, section 7.8, forbids growing an underutilized window, and has no such restart. RFC 7661
-//! also regards an unused window as outdated, but only ever reduces it. We apply that reasoning to a
-//! window that is smaller than the initial one. In return, a link that really is slow is probed
-//! again after each pause, within the limits of rule T9.
+//! RFC 9002, sections 7.3.2 and 7.6, requires a response to every loss. We depart from it only while
+//! less than half of the window is in use. We then ignore a loss among fewer than four packets, and
+//! persistent congestion, which is an outage in which gossip has piled up. As soon as the window
+//! limits the sender, however small it is, every loss counts.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -52,13 +51,8 @@ const INITIAL_PACKETS: u64 = 32;
 /// The size of the first window, whose losses are ignored, in packets.
 const LENIENT_PACKETS: u64 = 10;
 
-/// A connection returns to slow start after this time without congestion, plus
-/// `RESTART_ROUND_TRIPS`. With a single second, lossy links were measured to be about as fast, but
-/// a series of large writes over a slow link took longer.
-const RESTART_AFTER: Duration = Duration::from_secs(3);
-
-/// A transfer can pause for a few round trips while it waits for credit, and must keep its window.
-const RESTART_ROUND_TRIPS: u32 = 4;
+/// A flight of this many packets can overflow a short queue, even if the window is much larger.
+const SIGNIFICANT_PACKETS: u64 = 4;
 
 /// Creates the controllers of one connection, which gets a new one whenever its peer moves.
 #[derive(Debug, Default)]
@@ -68,27 +62,21 @@ pub(crate) struct Congestion {
 
 impl ControllerFactory for Congestion {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        let mut config = CubicConfig::default();
+        config.initial_window(INITIAL_PACKETS * u64::from(mtu));
+
         Box::new(LenientCubic {
             first_window_left: LENIENT_PACKETS * u64::from(mtu),
-            first_window_until: now,
+            ignore_losses_until: now,
             acknowledgements: Arc::clone(&self.acknowledgements),
             min_round_trip: Duration::MAX,
             latest_round_trip: Duration::ZERO,
             in_flight: 0,
             largest_flight: 0,
-            congested_at: now,
-            round_trip: Duration::ZERO,
             mtu,
-            cubic: slow_start(now, mtu, 0),
+            cubic: Arc::new(config).build(now, mtu),
         })
     }
-}
-
-/// Returns a controller in slow start, with the initial window or `window`, whichever is larger.
-fn slow_start(now: Instant, mtu: u16, window: u64) -> Box<dyn Controller> {
-    let mut config = CubicConfig::default();
-    config.initial_window(window.max(INITIAL_PACKETS * u64::from(mtu)));
-    Arc::new(config).build(now, mtu)
 }
 
 /// Wraps Cubic. It can ignore losses in the first window, because every connection may send that
@@ -97,8 +85,8 @@ struct LenientCubic {
     cubic: Box<dyn Controller>,
     /// Bytes of the first window that are not sent yet.
     first_window_left: u64,
-    /// When the latest packet of the first window was sent.
-    first_window_until: Instant,
+    /// Packets that were sent until then belong to the first window, or to an outage.
+    ignore_losses_until: Instant,
     acknowledgements: Arc<Acknowledgements>,
     min_round_trip: Duration,
     /// The round trip of the last packet that quinn has reported, which is the newest of an
@@ -108,33 +96,14 @@ struct LenientCubic {
     in_flight: u64,
     /// The maximum of `in_flight` since the last congestion event.
     largest_flight: u64,
-    /// When a packet was last lost, or data was last waiting for the window.
-    congested_at: Instant,
-    /// The latest estimate of the round-trip time.
-    round_trip: Duration,
     mtu: u16,
 }
 
 impl LenientCubic {
-    /// Returns the window at which slow start ends, or `None` if nothing has been lost since it began.
-    fn threshold(&self) -> Option<u64> {
-        self.metrics().ssthresh.filter(|threshold| *threshold < u64::MAX)
-    }
-
     /// Returns whether slow start continues although no more data is waiting.
     fn may_grow(&self) -> bool {
-        let threshold = self.threshold().unwrap_or(u64::MAX);
+        let threshold = self.metrics().ssthresh.unwrap_or(u64::MAX);
         self.window() < threshold.min(self.largest_flight.saturating_mul(2))
-    }
-
-    /// Returns whether the window is the result of congestion that is long past.
-    fn is_outdated(&self, now: Instant) -> bool {
-        let pause = RESTART_AFTER + self.round_trip * RESTART_ROUND_TRIPS;
-        let has_paused = now.saturating_duration_since(self.congested_at) > pause;
-        // During an outage, no loss is detected, but the window stays full.
-        let is_underutilized = self.in_flight < self.window() / 2;
-
-        has_paused && is_underutilized && self.threshold().is_some()
     }
 }
 
@@ -148,11 +117,7 @@ impl Controller for LenientCubic {
     fn on_sent(&mut self, now: Instant, bytes: u64, packet: u64) {
         if self.first_window_left > 0 {
             self.first_window_left = self.first_window_left.saturating_sub(bytes);
-            self.first_window_until = now;
-        }
-
-        if self.is_outdated(now) {
-            self.cubic = slow_start(now, self.mtu, self.window());
+            self.ignore_losses_until = now;
         }
 
         self.in_flight = self.in_flight.saturating_add(bytes);
@@ -161,21 +126,28 @@ impl Controller for LenientCubic {
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
-        if is_persistent || sent > self.first_window_until {
-            self.largest_flight = 0;
-            self.congested_at = now;
-            self.cubic.on_congestion_event(now, sent, is_persistent, lost);
+        let is_underutilized = self.in_flight < self.window() / 2;
+        let is_outage = is_persistent && is_underutilized;
+        if is_outage {
+            // Its last packets are declared lost only after two more round trips.
+            self.ignore_losses_until = now;
+            return;
         }
+
+        let is_small_flight = self.in_flight < SIGNIFICANT_PACKETS * u64::from(self.mtu);
+        let is_gossip = is_underutilized && is_small_flight;
+        let is_excused = !is_persistent && sent <= self.ignore_losses_until;
+        if is_gossip || is_excused {
+            return;
+        }
+
+        self.largest_flight = 0;
+        self.cubic.on_congestion_event(now, sent, is_persistent, lost);
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool, rtt: &RttEstimator) {
         self.latest_round_trip = now.saturating_duration_since(sent);
         self.min_round_trip = self.min_round_trip.min(self.latest_round_trip);
-
-        self.round_trip = rtt.get();
-        if !idle {
-            self.congested_at = now;
-        }
 
         let idle = idle && !self.may_grow();
         self.cubic.on_ack(now, sent, bytes, idle, rtt);
@@ -238,34 +210,64 @@ mod tests {
         assert!(controller.window() < window);
     }
 
-    /// Returns a controller whose window a loss at `at` has reduced to the minimum.
-    fn after_outage(at: Instant) -> Box<dyn Controller> {
-        let mut controller = Arc::new(Congestion::default()).build(at, 1_200);
-        controller.on_congestion_event(at, at, true, 1_200);
-        assert_eq!(controller.window(), 2_400);
-        controller
+    const MTU: u64 = 1_200;
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A controller that has sent its first window, and the current time.
+    struct Sender {
+        controller: Box<dyn Controller>,
+        now: Instant,
+    }
+
+    impl Sender {
+        fn new() -> Self {
+            let now = Instant::now();
+            let mut controller = Arc::new(Congestion::default()).build(now, 1_200);
+            controller.on_sent(now, LENIENT_PACKETS * MTU, 0);
+            Self { controller, now }
+        }
+
+        /// Sends a flight of this many packets, loses one, and returns the window in packets.
+        fn lose(&mut self, packets: u64, is_persistent: bool) -> u64 {
+            self.now += SECOND;
+            let sent = self.now;
+            self.controller.on_end_acks(sent, 0, true, None);
+            self.controller.on_sent(sent, packets * MTU, 0);
+
+            self.now += SECOND;
+            self.controller.on_congestion_event(self.now, sent, is_persistent, MTU);
+            self.controller.window() / MTU
+        }
     }
 
     #[test]
-    fn the_window_is_restored_only_after_a_pause() {
-        let lost_at = Instant::now();
-        let mut controller = after_outage(lost_at);
-
-        controller.on_sent(lost_at + RESTART_AFTER, 100, 1);
-        assert_eq!(controller.window(), 2_400);
-
-        controller.on_sent(lost_at + RESTART_AFTER * 2, 100, 2);
-        assert_eq!(controller.window(), INITIAL_PACKETS * 1_200);
+    fn a_loss_counts_from_a_flight_of_four_packets() {
+        assert_eq!(Sender::new().lose(3, false), 32);
+        assert_eq!(Sender::new().lose(4, false), 22);
     }
 
     #[test]
-    fn a_window_that_stays_full_is_not_restored() {
-        let lost_at = Instant::now();
-        let mut controller = after_outage(lost_at);
+    fn a_sender_that_uses_its_window_backs_off_to_the_minimum() {
+        let mut sender = Sender::new();
 
-        controller.on_sent(lost_at, 2_400, 1);
-        controller.on_sent(lost_at + RESTART_AFTER * 2, 100, 2);
+        let mut window = INITIAL_PACKETS;
+        for _ in 0..10 {
+            window = sender.lose(window, false);
+        }
 
-        assert_eq!(controller.window(), 2_400);
+        assert_eq!(window, 2);
+    }
+
+    #[test]
+    fn an_outage_counts_only_if_the_window_was_in_use() {
+        assert_eq!(Sender::new().lose(16, true), 2);
+
+        let mut sender = Sender::new();
+        assert_eq!(sender.lose(15, true), 32);
+
+        let sent_in_outage = sender.now - SECOND / 10;
+        sender.controller.on_congestion_event(sender.now + SECOND, sent_in_outage, false, MTU);
+        assert_eq!(sender.controller.window(), 32 * MTU);
+        assert_eq!(sender.lose(15, false), 22, "later losses count again");
     }
 }

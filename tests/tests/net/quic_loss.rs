@@ -431,3 +431,16 @@ async fn lost_packets_do_not_stop_later_writes_from_being_pushed() {
 
     assert_eq!(latencies, [80; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_occasional_write_does_not_overflow_a_short_queue_again() {
+    let slow = LinkProfile { rate: Some(1_000_000), buffer: 3_750, ..link(50, 0.0) };
+    let network = Network::new(slow, 0);
+    let nodes = cluster(&network, &["a", "b"]).await;
+
+    let latencies = time_writes(&nodes, 20_000, 10, SECOND * 5).await;
+
+    // The first ones overflow it, and take about 560 ms.
+    let mean = latencies[4..].iter().sum::<u128>() / 6;
+    assert!(mean < 420, "{latencies:?}");
+}
