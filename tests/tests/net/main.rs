@@ -21,6 +21,7 @@ mod narrow_link;
 mod netns;
 mod newcomers;
 mod node_process;
+mod own_seed;
 mod peer_limits;
 mod possession;
 mod processes;

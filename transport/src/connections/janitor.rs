@@ -46,7 +46,7 @@ pub(crate) async fn run<P: Protocol>(hub: Arc<Hub<P>>) {
         P::look_after(&hub, &links, now);
         for (link, _) in &links {
             if link.is_lost(now) {
-                hub.sink.counters.failure("unanswered");
+                hub.count_failure_of(link.node_id(), "unanswered");
                 link.close(CloseCode::Unanswered, "");
             } else if link.idle_time(now) >= hub.config.idle_timeout && link.is_flushed() {
                 link.close(CloseCode::Idle, "");

@@ -23,11 +23,15 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Scripted(Mutex<HashMap<u16, (&'static str, Duration)>>);
 
 #[derive(Debug)]
-struct NoWire(SocketAddr);
+struct NoWire {
+    remote: SocketAddr,
+    /// Set this to end the connection from the other side.
+    end: Mutex<Option<End>>,
+}
 
 impl Wire for NoWire {
     fn remote(&self) -> SocketAddr {
-        self.0
+        self.remote
     }
 
     fn is_flushed(&self) -> bool {
@@ -64,6 +68,9 @@ impl Protocol for Scripted {
         assert_ne!(&**link.node_id(), "panics when connected");
         while !link.is_closing() {
             sleep(MOMENT * 10).await;
+            if let Some(end) = link.wire.end.lock().unwrap().take() {
+                return (end, link.queue.close());
+            }
         }
         (End::Orderly, Vec::new())
     }
@@ -72,7 +79,7 @@ impl Protocol for Scripted {
 }
 
 fn established(node_id: &str, dialled: Option<SocketAddr>) -> Established<Scripted> {
-    let wire = NoWire(dialled.unwrap_or(addr(0)));
+    let wire = NoWire { remote: dialled.unwrap_or(addr(0)), end: Mutex::default() };
     Established { node: RemoteNode::Claimed(node_id.into()), dialled, wire, stream: () }
 }
 
@@ -123,8 +130,18 @@ impl Harness {
         link
     }
 
+    /// Ends the connection to a node from the other side.
+    async fn end(&self, node_id: &str, end: End) {
+        *self.link(node_id).unwrap().wire.end.lock().unwrap() = Some(end);
+        sleep(MOMENT * 11).await;
+    }
+
     fn given_up(&self) -> u64 {
         self.hub.stats().dropped_sending
+    }
+
+    fn has_reported_or_counted_a_failure(&mut self) -> bool {
+        self.inbox.try_recv().is_some() || !self.hub.stats().failures.is_empty()
     }
 }
 
@@ -489,5 +506,50 @@ async fn a_stalled_handshake_is_told_apart_from_a_silent_port() {
             panic!("no report")
         };
         assert!(reason.to_string().starts_with(expected), "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_connection_is_reported_and_redialled_unless_it_leads_to_this_node() {
+    for (node_id, is_peer) in [("peer", true), ("us", false)] {
+        let mut harness = Harness::new();
+        harness.place(7, node_id, Duration::ZERO);
+        harness.dial([7]).await;
+
+        harness.end(node_id, End::Lost("timed out")).await;
+        sleep(SECOND).await;
+
+        assert_eq!(harness.has_reported_or_counted_a_failure(), is_peer, "{node_id}");
+        assert_eq!(harness.link(node_id).is_some(), is_peer, "{node_id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_connection_is_a_failure_unless_it_leads_to_this_node() {
+    for (node_id, is_peer) in [("peer", true), ("us", false)] {
+        let mut harness = Harness::new();
+        harness.hub.admit(established(node_id, Some(addr(7))), None);
+
+        // The failover would dial a silent address.
+        let link = harness.ask(node_id).await;
+        sleep(SECOND).await;
+        let has_failed_over = !harness.hub.attempts.waiting_for(addr(8)).is_empty();
+        sleep(SECOND * 5).await;
+
+        assert!(link.is_closing(), "{node_id}");
+        assert_eq!(has_failed_over, is_peer, "{node_id}");
+        assert_eq!(harness.has_reported_or_counted_a_failure(), is_peer, "{node_id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_many_connections_are_dropped_and_are_a_failure_unless_they_come_from_this_node() {
+    for (node_id, is_peer) in [("peer", true), ("us", false)] {
+        let mut harness = Harness::new();
+
+        let admitted = (0..50).map(|_| harness.hub.admit(established(node_id, None), None));
+
+        assert_eq!(admitted.filter(|is_admitted| *is_admitted).count(), 32, "{node_id}");
+        assert_eq!(harness.has_reported_or_counted_a_failure(), is_peer, "{node_id}");
     }
 }

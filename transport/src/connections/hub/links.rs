@@ -60,7 +60,7 @@ impl<P: Protocol> Hub<P> {
         if dialled.is_none() {
             if buckets.connections.take(Instant::now()).is_err() {
                 // Dropping the connection closes it.
-                self.sink.counters.failure("peer connects too often");
+                self.count_failure_of(node.node_id(), "peer connects too often");
                 return None;
             }
             if let Some(node_id) = node.verified_node_id() {
@@ -164,6 +164,12 @@ impl<P: Protocol> Hub<P> {
 
         self.update_backoff(link, &end);
         match end {
+            // A node does not reply to itself, so such a connection can end in a timeout. A new dial
+            // for its messages could reach another node, behind a load balancer.
+            End::Orderly | End::Lost(_) if *node_id == self.own_id => {
+                self.sink.counters.dropped_sending.add(unsent.len() as u64);
+                return;
+            }
             End::Orderly => {}
             End::RejectedByPeer(reason) => {
                 self.sink.rejected(addr, Some(Arc::clone(node_id)), reason);
@@ -189,6 +195,13 @@ impl<P: Protocol> Hub<P> {
             if self.enqueue(&to, message).is_err() {
                 self.sink.counters.dropped_sending.add(1);
             }
+        }
+    }
+
+    /// Counts a failure of a peer, unless that is this node, which has dialled its own address.
+    pub(crate) fn count_failure_of(&self, node_id: &str, name: &'static str) {
+        if *node_id != *self.own_id {
+            self.sink.counters.failure(name);
         }
     }
 
