@@ -156,7 +156,10 @@ pub(crate) fn demo_folder() -> io::Result<TempDir> {
         .prefix("chitchat-demo-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir_in(parent)
-        .map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a short, writable path")))
+        .map_err(|error| {
+            let remedy = "set TMPDIR to a short, writable path, such as /dev/shm in a container";
+            io::Error::other(format!("{error}; {remedy}"))
+        })
 }
 
 /// Where commands reach a node of the demo.

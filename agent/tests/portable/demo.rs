@@ -186,6 +186,17 @@ fn routes_check_their_input_and_need_the_token() {
 
 #[cfg(unix)]
 #[test]
+fn without_a_temporary_directory_the_error_names_one_that_containers_have() {
+    let mut demo = chitchat(["demo", "--no-browser"]);
+
+    let error = crate::process::run(demo.env("TMPDIR", "/dev/null/missing")).failure(1);
+
+    assert!(error.contains("; set TMPDIR to "), "{error}");
+    assert!(error.contains("/dev/shm"), "{error}");
+}
+
+#[cfg(unix)]
+#[test]
 fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
     use std::os::unix::fs::PermissionsExt as _;
 
