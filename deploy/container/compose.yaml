@@ -21,6 +21,8 @@ x-agent: &agent
     CHITCHAT_ADMIN_SHOW: role
   # `always` and `unless-stopped` would also restart a node after `chitchat leave`.
   restart: on-failure
+  # A leave takes up to 15 s. Without this setting, podman 4.3 kills the agent immediately.
+  stop_grace_period: 20s
   cap_drop: [ALL]
   healthcheck:
     # Not CMD-SHELL, because the image has no shell.
