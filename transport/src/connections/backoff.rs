@@ -1,4 +1,4 @@
-//! Decides when to dial a failed address again.
+//! Decides when to dial a failed address again, and whether a dial is likely to fail.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -59,7 +59,7 @@ struct Backoff {
     cause: Cause,
 }
 
-/// Why the last dial failed.
+/// Why the last dial failed, or the next one may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
     Unreachable,
@@ -69,6 +69,8 @@ enum Cause {
     Taken,
     /// The peer has no time for a handshake.
     Busy,
+    /// The peer has ended a connection. It may have left, or only closed an idle connection.
+    Disconnected,
 }
 
 /// What a backoff applies to: an address, or with a node id only dials to that node there.
@@ -149,9 +151,32 @@ impl Backoffs {
         }
     }
 
+    /// Records that the port at `addr` is reported as closed. That may be forged, so it delays no dial.
+    pub(crate) fn refused(&mut self, addr: SocketAddr, now: Instant) {
+        self.note_without_delay(addr, Cause::Unreachable, now);
+    }
+
+    /// Records that the peer at `addr` has ended a connection. That delays no dial.
+    pub(crate) fn disconnected(&mut self, addr: SocketAddr, now: Instant) {
+        self.note_without_delay(addr, Cause::Disconnected, now);
+    }
+
+    /// Keeps the record of an earlier failure, if there is one.
+    fn note_without_delay(&mut self, addr: SocketAddr, cause: Cause, now: Instant) {
+        let target = (addr, None);
+        if !self.has_failed(&target) {
+            self.failing
+                .put(target, Backoff { in_a_row: 0, times_busy: 0, not_before: now, cause });
+        }
+    }
+
+    fn has_failed(&self, target: &Target) -> bool {
+        self.failing.peek(target).is_some_and(|failing| failing.cause != Cause::Disconnected)
+    }
+
     fn back_off(&mut self, target: Target, cause: Cause, now: Instant) {
         let (first_delay, max_delay) = match cause {
-            Cause::Unreachable => (FIRST_DELAY, LONGEST_DELAY),
+            Cause::Unreachable | Cause::Disconnected => (FIRST_DELAY, LONGEST_DELAY),
             Cause::Rejected => (FIRST_DELAY, LONGEST_DELAY_IF_REJECTED),
             Cause::Taken => (FIRST_DELAY_IF_TAKEN, LONGEST_DELAY_IF_TAKEN),
             Cause::Busy => (FIRST_DELAY_IF_BUSY, LONGEST_DELAY_IF_BUSY),
@@ -206,6 +231,17 @@ impl Backoffs {
         let for_addr = backoff_end(None);
         let for_node = node.and_then(|node| backoff_end(Some(node)));
         for_addr.max(for_node).filter(|at| *at > now)
+    }
+
+    /// Returns whether a dial to `addr`, or to `node` there if given, is likely to fail.
+    ///
+    /// A mere disconnection counts only without a node. A seed is still dialled after it has left,
+    /// whereas a member that is dialled again has probably just closed an idle connection.
+    pub(crate) fn seems_down(&self, addr: SocketAddr, node: Option<&Arc<str>>) -> bool {
+        match node {
+            Some(_) => self.has_failed(&(addr, None)) || self.has_failed(&(addr, node.cloned())),
+            None => self.failing.contains(&(addr, None)),
+        }
     }
 
     /// Returns whether the last dial of this address got a "busy" response.

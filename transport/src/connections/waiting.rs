@@ -157,9 +157,11 @@ impl WaitingRoom {
         self.peers.remove(peer).map_or_else(Vec::new, |waiting| waiting.queue.close())
     }
 
-    /// Returns whether no messages are waiting. Dials may still be running.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.peers.values().all(|waiting| waiting.queue.is_empty())
+    /// Returns each address of each peer for which messages are waiting.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (&Peer, SocketAddr)> {
+        let with_messages = self.peers.iter().filter(|(_, waiting)| !waiting.queue.is_empty());
+        with_messages
+            .flat_map(|(peer, waiting)| waiting.addrs.iter().map(move |addr| (peer, *addr)))
     }
 
     /// Removes all peers, and returns the number of dropped messages.

@@ -1,5 +1,7 @@
 //! Dials in virtual time, over a scripted network.
 
+mod shutdown;
+
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Mutex;

@@ -153,7 +153,7 @@ impl<P: Protocol> RaceTask<P> {
             }),
         };
         if suggests_crash {
-            self.owner.report_refusal(&self.hub.sink, self.addr);
+            self.owner.report_refusal(&self.hub, self.addr);
         }
     }
 }

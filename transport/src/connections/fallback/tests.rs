@@ -455,3 +455,16 @@ async fn a_crash_of_an_unconnected_node_is_reported_if_other_peers_use_the_fallb
     sleep(SECOND).await;
     assert!(matches!(harness.inbox.try_recv(), Some(Inbound::Refused { .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_a_dial_unless_both_ports_are_closed() {
+    for (fallback, is_awaited) in [(Late, true), (Closed, false)] {
+        let mut harness = Harness::new([Closed, fallback]);
+        harness.ask(ROUND_TRIP * 3).await;
+
+        let begun = Instant::now();
+        harness.hub.close_gracefully().await;
+
+        assert_eq!(begun.elapsed() > Duration::ZERO, is_awaited, "{fallback:?}");
+    }
+}

@@ -230,5 +230,12 @@ impl<P: Protocol> Hub<P> {
             }
             (_, None) => {}
         }
+
+        if !link.is_closing() {
+            let peer_addrs = link.peer_addrs().unwrap_or_default();
+            for addr in peer_addrs.iter().copied().chain(link.dialled) {
+                backoffs.disconnected(addr, now);
+            }
+        }
     }
 }

@@ -11,7 +11,8 @@ use crate::connections::protocol::Protocol;
 
 /// How long to send queued messages when the transport closes. A working connection needs far less,
 /// but a message for an unreachable peer can hold up the shutdown for all of this time. A peer that
-/// has already acknowledged nothing for this long is not waited for.
+/// has already acknowledged nothing for this long is not waited for, nor is a dial that is likely
+/// to fail.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for peers to receive the close code, which takes one round trip. It covers
 /// ordinary links but not the slowest, because one unreachable peer holds up the shutdown for all
@@ -46,9 +47,8 @@ impl<P: Protocol> Hub<P> {
         let is_closing = *self.phase.borrow() == Phase::Closing;
         if is_closing {
             // Messages that are not sent in time are lost.
-            let _ =
-                timeout(FLUSH_TIMEOUT, poll_until(|| self.connections().is_flushed(FLUSH_TIMEOUT)))
-                    .await;
+            let is_flushed = || self.connections().is_flushed(FLUSH_TIMEOUT, &self.attempts);
+            let _ = timeout(FLUSH_TIMEOUT, poll_until(is_flushed)).await;
 
             self.close_connections();
             let closed = self.protocol.close(CloseCode::ShuttingDown);
