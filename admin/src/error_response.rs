@@ -74,15 +74,50 @@ impl IntoResponse for ErrorResponse {
 
 impl From<Error> for ErrorResponse {
     fn from(error: Error) -> Self {
-        let status = match error {
-            Error::Rejected(WriteError::NoSuchKey) => StatusCode::NOT_FOUND,
-            Error::Broadcast(BroadcastError::TooMany { .. }) => StatusCode::TOO_MANY_REQUESTS,
-            Error::Rejected(_) | Error::Broadcast(_) => StatusCode::BAD_REQUEST,
-            Error::NotForgotten(ForgetError::Unknown { .. }) => StatusCode::NOT_FOUND,
-            Error::NotForgotten(_) => StatusCode::CONFLICT,
-            Error::Closed { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Self::new(status, error.to_string())
+        Self::new(status_of(&error), error.to_string())
+    }
+}
+
+/// Clients retry after 429 and 5xx, so those are for requests that can succeed later as they are:
+/// after a restart of the node, or once something has expired.
+fn status_of(error: &Error) -> StatusCode {
+    match error {
+        Error::Rejected(error) | Error::NotForgotten(ForgetError::NoRoom { error }) => {
+            status_of_write(error)
+        }
+        Error::Closed { .. } | Error::NotForgotten(ForgetError::NotGossiping) => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+        Error::Broadcast(BroadcastError::TooMany { .. })
+        | Error::NotForgotten(ForgetError::TooMany { .. }) => StatusCode::TOO_MANY_REQUESTS,
+        Error::Broadcast(_) => StatusCode::BAD_REQUEST,
+        Error::NotForgotten(ForgetError::Unknown { .. }) => StatusCode::NOT_FOUND,
+        Error::NotForgotten(_) => StatusCode::CONFLICT,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+fn status_of_write(error: &WriteError) -> StatusCode {
+    match error {
+        WriteError::Left => StatusCode::SERVICE_UNAVAILABLE,
+        WriteError::TooManyKeys { .. } | WriteError::StateTooLarge { .. } => {
+            StatusCode::INSUFFICIENT_STORAGE
+        }
+        WriteError::NoSuchKey => StatusCode::NOT_FOUND,
+        _ => StatusCode::BAD_REQUEST,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_room_to_forget_another_asks_for_a_retry() {
+        let too_many = ForgetError::TooMany { limit: 1 };
+        assert_eq!(status_of(&too_many.into()), StatusCode::TOO_MANY_REQUESTS);
+
+        let no_room = ForgetError::NoRoom { error: WriteError::TooManyKeys { limit: 1 } };
+        assert_eq!(status_of(&no_room.into()), StatusCode::INSUFFICIENT_STORAGE);
     }
 }

@@ -66,7 +66,7 @@ fn meaning(status: &str) -> &'static str {
         "200" => "Success",
         "4XX" => "The request is invalid, is not allowed, or names something that does not exist",
         "503" => "No, with the reason",
-        "5XX" => "The node has stopped, or cannot store the change",
+        "5XX" => "The node is leaving, has stopped, or cannot store the change",
         _ => panic!("describe the status {status}"),
     }
 }

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use chitchat::NodeStatus;
+use chitchat::transport::memory::MemoryNetwork;
+use chitchat::{ChitchatConfig, Limits, NodeStatus};
 use chitchat_admin::api::{Left, WriteResult};
 use chitchat_admin::{KeyStore, control_router, control_router_with};
 
@@ -59,6 +60,55 @@ async fn a_node_leaves_for_good_on_request() {
     assert_eq!((left.confirmed, left.needed), (1, 1));
     let seen = b.snapshot();
     assert_eq!(seen.node("a").map(|a| a.status()), Some(NodeStatus::Left));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_during_a_leave_gets_a_status_that_clients_retry() {
+    let [a, _b] = cluster().await;
+    let app = control_router(a.clone());
+    a.leave().await.expect("it leaves");
+
+    for (method, uri, body) in [
+        ("PUT", "/v1/keys/k", "v"),
+        ("PUT", "/v1/keys/k?ttl=1m", "v"),
+        ("DELETE", "/v1/keys/role", ""),
+        ("DELETE", "/v1/keys/role?ttl=1m", ""),
+        ("POST", "/v1/keys", r#"{"set": {"k": "v"}}"#),
+        ("POST", "/v1/broadcasts/news", "v"),
+        ("POST", "/v1/forget/c", ""),
+    ] {
+        let (status, error) = ask(&app, method, uri, body).await;
+        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{method} {uri}: {error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_to_a_full_state_can_be_retried_until_keys_expire() {
+    let mut few_keys = Limits::default();
+    few_keys.max_keys_per_node = 10;
+    let mut few_bytes = Limits::default();
+    few_bytes.max_bytes_per_node = 8_000;
+    few_bytes.max_value_len = 5_000;
+    let value = "x".repeat(1_000);
+
+    for limits in [few_keys, few_bytes] {
+        let builder = ChitchatConfig::builder("test", "a").listen(["10.0.0.1:7280"]).tokio_clock();
+        let builder = builder.marked_for_deletion_grace_period(Duration::from_secs(60));
+        let config = builder.limits(limits).build().expect("a configuration");
+        let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await;
+        let node = node.expect("the node starts");
+        for key in 0.. {
+            if node.set_with_ttl(key.to_string(), &value, Duration::from_secs(1)).is_err() {
+                break;
+            }
+        }
+        let app = control_router(node);
+
+        let (status, error) = ask(&app, "PUT", "/v1/keys/key", &value).await;
+        assert_eq!(status, StatusCode::INSUFFICIENT_STORAGE, "{error}");
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(ask(&app, "PUT", "/v1/keys/key", &value).await.0, StatusCode::OK);
+    }
 }
 
 #[tokio::test(start_paused = true)]
