@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
+use axum::response::Response;
 use axum::serve::Listener;
 use futures_util::TryFutureExt as _;
 use hyper::server::conn::http1;
@@ -21,6 +22,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
+use tokio::time::timeout;
 
 use crate::access::OnUnixSocket;
 use crate::client_io::ClientIo;
@@ -37,6 +39,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of buffered bytes for a client that does not read, in addition to one response.
 const MAX_BUFFER_LEN: usize = 64 << 10;
+/// How often a waiting request on a Unix socket checks whether its client is still connected.
+const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long running requests may take after the server is stopped.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -73,12 +77,7 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
     let mut http = http1::Builder::new();
     http.half_close(true).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_BUFFER_LEN);
 
-    // A client may send many requests at once. Before each, it waits for its turn, so that others,
-    // such as health probes, do not have to wait for all of them.
-    let app = app.layer(from_fn(|request: Request, next: Next| async move {
-        yield_now().await;
-        next.run(request).await
-    }));
+    let app = app.layer(from_fn(handle));
 
     let mut connections = Connections::new();
     let graceful = GracefulShutdown::new();
@@ -118,7 +117,27 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
 
     drop(listener);
     // The remaining connections are closed with their tasks.
-    let _ = tokio::time::timeout(END_TIMEOUT, graceful.shutdown()).await;
+    let _ = timeout(END_TIMEOUT, graceful.shutdown()).await;
+}
+
+async fn handle(request: Request, next: Next) -> Response {
+    // A client may send many requests at once. Before each, it waits for its turn, so that others,
+    // such as health probes, do not have to wait for all of them.
+    yield_now().await;
+
+    let is_on_unix_socket = request.extensions().get::<OnUnixSocket>().is_some();
+    let mut response = pin!(next.run(request));
+    if !is_on_unix_socket {
+        return response.await;
+    }
+
+    // `ClientIo` detects a disconnect whenever this task wakes up. The socket cannot wake it: hyper
+    // does not read during a request, and after a half-close, the socket is always readable.
+    loop {
+        if let Ok(response) = timeout(DISCONNECT_CHECK_INTERVAL, &mut response).await {
+            return response;
+        }
+    }
 }
 
 /// Like [`serve`], but on a thread of its own. For clients that you do not trust: however many

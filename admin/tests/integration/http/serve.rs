@@ -185,6 +185,35 @@ async fn a_request_on_a_unix_socket_is_cancelled_only_by_a_disconnect() {
     assert_eq!(handled, ["/awaited", "/last"]);
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn a_disconnect_from_a_unix_socket_cancels_a_request_that_is_waiting() {
+    use tokio::net::{UnixListener, UnixStream};
+
+    let directory = tempfile::tempdir_in("/tmp").expect("a directory");
+    let path = directory.path().join("socket");
+    let (started, mut requests) = mpsc::unbounded_channel();
+    let wait_forever = async move || {
+        let (_running, cancelled) = oneshot::channel::<()>();
+        started.send(cancelled).expect("the test runs");
+        pending::<()>().await;
+    };
+    let listener = UnixListener::bind(&path).expect("a socket");
+    tokio::spawn(serve(listener, Router::new().fallback(wait_forever), pending()));
+
+    for closes_sending_side in [false, true] {
+        let mut client = UnixStream::connect(&path).await.expect("connected");
+        client.write_all(b"POST / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
+        if closes_sending_side {
+            client.shutdown().await.expect("closed");
+        }
+        let cancelled = soon("the request starts", requests.recv()).await.expect("a request");
+
+        drop(client);
+        soon("the request is cancelled", cancelled).await.expect_err("nothing is sent");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_stream_of_the_application_is_released() {
     let (caller, door) = Caller::new();
