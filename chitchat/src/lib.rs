@@ -274,7 +274,10 @@ pub mod __internal {
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
     pub use crate::clock::is_virtual_time;
     pub use crate::logging::{Span, fallback_hint};
-    pub use crate::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
+    pub use crate::seeds::{
+        LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
+        remembered_seeds,
+    };
     pub use crate::stealable::{runtime_with_several_workers, stealable, vacate_lifo_slot};
     pub use crate::value_limit::{explain_value_limit, value_limit_warning};
 }

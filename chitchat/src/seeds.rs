@@ -43,6 +43,9 @@ const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent lookups, because each takes a thread. With three names, a name server
 /// can hang for months before they are used up.
 const MAX_LOOKUPS: usize = 64;
+/// How long a node that is its own only configured seed waits for its remembered seeds. Their hosts
+/// may still be booting, but they may also be gone for good.
+const REMEMBERED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node's seeds, indexed by `host:port`, and the results of resolving them.
 #[derive(Debug, Default)]
@@ -198,6 +201,34 @@ pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
     core.seeds.remembered = seeds.iter().cloned().collect();
     pass_optional_addrs(&mut core);
     shared.wake.notify_one();
+}
+
+/// Returns the seeds that were [only stored as peers](mark_remembered_seeds).
+#[must_use]
+pub fn remembered_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
+    node.shared().core_even_if_closed().seeds.remembered.clone()
+}
+
+/// Returns whether the node has no live peer, and only remembered seeds can lead it to one.
+#[must_use]
+pub fn has_only_remembered_seeds(node: &ChitchatHandle) -> bool {
+    has_only_remembered(&node.shared().core_even_if_closed())
+}
+
+fn has_only_remembered(core: &Core) -> bool {
+    let Core { node, seeds, .. } = core;
+    !seeds.remembered.is_empty()
+        && seeds.are_resolved()
+        && node.__is_alone_without(|addr| seeds.only_remembers(addr))
+}
+
+/// Returns whether the node has waited in vain for remembered seeds, and has no others to wait for.
+///
+/// It still contacts them. Time is counted in rounds, so that a pause of the process does not count.
+pub(crate) fn have_remembered_timed_out(core: &Core) -> bool {
+    let rounds = u32::try_from(core.node.counters().rounds).unwrap_or(u32::MAX);
+    let time_awake = core.node.config().gossip_interval.saturating_mul(rounds);
+    time_awake >= REMEMBERED_TIMEOUT && has_only_remembered(core)
 }
 
 /// Returns whether a report only says that a remembered address is unreachable, although the node has

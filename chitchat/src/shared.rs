@@ -347,7 +347,8 @@ impl Core {
     }
 
     pub(crate) fn is_only_seed(&self) -> bool {
-        self.seeds.are_resolved() && self.node.is_its_only_seed()
+        let has_no_other_seed = self.seeds.are_resolved() && self.node.is_its_only_seed();
+        has_no_other_seed || crate::seeds::have_remembered_timed_out(self)
     }
 
     /// Publishes the state if it has changed: first the snapshot, then the events.

@@ -1,10 +1,11 @@
 //! What a verdict is based on. Each fact is read once, so the findings agree with each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use chitchat::__internal::{has_only_remembered_seeds, remembered_seeds};
 use chitchat::transport::TransportStats;
 use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
 
@@ -47,6 +48,11 @@ pub(super) struct Facts<'a> {
     /// node works normally, because every write needs a verdict, and this can take milliseconds.
     pub(super) members: BTreeMap<NodeId, NodeHealth>,
     pub(super) rejections: Vec<(Cause, String)>,
+    /// The seeds that were not configured, but stored as peers before a restart. It is left empty
+    /// once the node has caught up.
+    pub(super) stored_peers: BTreeSet<String>,
+    /// The node has no configured seed to wait for.
+    pub(super) awaits_only_stored_peers: bool,
     pub(super) busy_seed: Option<SocketAddr>,
     /// Why a seed cannot be reached and what to do, if the transport has reported both.
     pub(super) seed_failure: Option<String>,
@@ -83,6 +89,8 @@ impl Facts<'_> {
             last_reply,
             members,
             rejections: checkup.rejections.recent(),
+            stored_peers: if caught_up { BTreeSet::new() } else { remembered_seeds(node) },
+            awaits_only_stored_peers: !caught_up && has_only_remembered_seeds(node),
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.since.elapsed().min(interval.saturating_mul(rounds)),

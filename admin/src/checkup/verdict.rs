@@ -255,24 +255,43 @@ impl Facts<'_> {
             return finding.details(seed.to_string()).transient();
         }
 
+        let (stored, configured): (Vec<_>, Vec<_>) =
+            seeds.iter().cloned().partition(|seed| self.stored_peers.contains(seed));
+        if self.awaits_only_stored_peers {
+            let remedy = "start the peers in `peers.json`, or wait: a minute after its start, this \
+                          node continues without them";
+            return self.alone("no stored peer has responded", remedy).details(listed(&stored));
+        }
+
+        let mut details = listed(&configured);
+        if !stored.is_empty() {
+            details = format!("{details}; stored peers: {}", listed(&stored));
+        }
+        self.alone("no seed has responded", &self.seed_advice(&configured)).details(details)
+    }
+
+    /// After a while, the node counts as the first of its cluster, and is ready.
+    fn alone(&self, reason: &str, remedy: &str) -> Finding {
+        if self.time_awake < ALONE_AFTER {
+            Finding::new(ProblemKind::Alone, format!("{reason} yet"), remedy).transient()
+        } else {
+            Finding::new(ProblemKind::Alone, reason, remedy).blocks(false)
+        }
+    }
+
+    /// What to check if none of these seeds responds.
+    fn seed_advice(&self, seeds: &[String]) -> String {
         let ports = seeds.iter().filter_map(|seed| seed.rsplit_once(':')?.1.parse().ok()).collect();
         let first_step = self.settings_advice(seeds).unwrap_or_default();
         let general_advice = format!(
             "check that a seed is running, with the same transport and cluster id, and that {}",
             self.firewall_advice(ports)
         );
-        let remedy = &match &self.seed_failure {
+        match &self.seed_failure {
             None => format!("{first_step}{general_advice}"),
             Some(failure) if seeds.len() == 1 => format!("{first_step}{failure}"),
             Some(failure) => format!("{first_step}{failure}; for the others, {general_advice}"),
-        };
-
-        let finding = if self.time_awake < ALONE_AFTER {
-            Finding::new(ProblemKind::Alone, "no seed has responded yet", remedy).transient()
-        } else {
-            Finding::new(ProblemKind::Alone, "no seed has responded", remedy).blocks(false)
-        };
-        finding.details(listed(seeds))
+        }
     }
 }
 

@@ -249,6 +249,16 @@ fn the_sample_of_version_1_opens() {
     assert_eq!(files(folder.path()).len(), 2);
 }
 
+#[test]
+fn an_agent_without_seeds_says_that_it_waits_for_stored_peers() {
+    let folder = crate::short_folder();
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1/peers.json");
+    fs::copy(sample, folder.path().join("peers.json")).expect("copied");
+
+    let condition = start(folder.path(), &[]).get("/v1/condition");
+    assert!(condition.contains("no stored peer has responded"), "{condition}");
+}
+
 /// 0.1.1 has stored public addresses of peers on a private network. This agent cannot send to IPv6.
 #[test]
 fn a_stored_peer_with_a_private_address_is_no_seed_at_its_public_one() {

@@ -15,5 +15,6 @@ mod probe;
 mod prometheus;
 mod schema;
 mod serve;
+mod stored_peers;
 mod transfers;
 mod watch;

@@ -127,6 +127,13 @@ impl Node {
     pub fn is_its_only_seed(&self) -> bool {
         self.view().other_seeds(&self.seeds).next().is_none() && !self.seeds.has_open_trial()
     }
+
+    /// Returns whether this node has no live peer, and would be its only seed without the addresses
+    /// that `is_excluded` selects. Not part of the API.
+    #[doc(hidden)]
+    pub fn __is_alone_without(&self, is_excluded: impl Fn(&SocketAddr) -> bool) -> bool {
+        self.members.live() == 0 && self.view().other_seeds(&self.seeds).all(is_excluded)
+    }
 }
 
 #[cfg(test)]

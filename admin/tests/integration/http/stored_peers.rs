@@ -1,0 +1,98 @@
+//! A node that restarts with the addresses of its former peers as additional seeds.
+
+use std::time::Duration;
+
+use axum::Router;
+use chitchat::__internal::mark_remembered_seeds;
+use chitchat::transport::memory::{Conditions, MemoryNetwork};
+use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_admin::api::{NodeCondition, ProblemKind};
+use chitchat_admin::router;
+use chitchat_test_support::text::incompressible;
+use chitchat_test_support::wait::until;
+use tokio::time::sleep;
+
+use crate::http::common::get;
+
+const OWN: &str = "10.0.0.1:7280";
+const STORED: &str = "10.0.0.2:7280";
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn restart(network: &MemoryNetwork, configured: &[&str]) -> ChitchatHandle {
+    let builder = ChitchatConfig::builder("test", "a").listen([OWN]).tokio_clock();
+    let config = builder.seeds([configured, &[STORED]].concat()).build().expect("a configuration");
+    let node = chitchat::spawn(config, network.transport()).await.expect("the node starts");
+    mark_remembered_seeds(&node, &[STORED.to_owned()]);
+    node
+}
+
+/// It has no seeds, so only the restarted node can bring the two together.
+async fn stored_peer(network: &MemoryNetwork) -> ChitchatHandle {
+    let config = ChitchatConfig::builder("test", "b").listen([STORED]).tokio_clock().build();
+    chitchat::spawn(config.expect("a configuration"), network.transport()).await.expect("it starts")
+}
+
+async fn condition(app: &Router) -> NodeCondition {
+    get(app, "/v1/condition").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_node_waits_a_minute_for_stored_peers_and_keeps_trying_them() {
+    // The last seed is the host's own name, as Debian resolves it.
+    for configured in [&[][..], &[OWN], &["127.0.1.1:7280"]] {
+        let network = MemoryNetwork::new(1);
+        let node = restart(&network, configured).await;
+        let app = router(node.clone());
+
+        sleep(MINUTE / 2).await;
+        let waiting = condition(&app).await;
+        assert!(waiting.ready && !waiting.caught_up, "{waiting:?}");
+
+        sleep(MINUTE / 2).await;
+        let alone = condition(&app).await;
+        assert!(alone.caught_up && alone.problems.is_empty(), "{configured:?}: {alone:?}");
+
+        let _peer = stored_peer(&network).await;
+        until("they meet", || node.snapshot().live_nodes().count() == 2).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_waits_only_for_stored_peers_does_not_blame_its_seeds() {
+    let app = router(restart(&MemoryNetwork::new(1), &[OWN]).await);
+    sleep(MINUTE / 2).await;
+
+    let problem = condition(&app).await.problems.remove(0);
+    assert_eq!(problem.reason, "no stored peer has responded");
+    assert_eq!((problem.kind, problem.details.as_deref()), (ProblemKind::Alone, Some(STORED)));
+    assert!(!problem.remedy.contains("firewall"), "{}", problem.remedy);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_keeps_waiting_for_a_configured_seed_and_names_stored_peers_separately() {
+    let app = router(restart(&MemoryNetwork::new(1), &["10.0.0.9:7280"]).await);
+    sleep(10 * MINUTE).await;
+
+    let NodeCondition { caught_up, problems, .. } = condition(&app).await;
+    assert!(!caught_up);
+    assert_eq!(problems[0].reason, "no seed has responded");
+    assert_eq!(problems[0].details.as_deref(), Some("10.0.0.9:7280; stored peers: 10.0.0.2:7280"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_state_of_a_stored_peer_that_replies_is_awaited_beyond_the_minute() {
+    let network = MemoryNetwork::new(1);
+    network.set_conditions(Conditions::default().with_rate(5_000));
+    let peer = stored_peer(&network).await;
+    for key in 0..12 {
+        peer.set(key.to_string(), incompressible(50_000)).expect("a write");
+    }
+    sleep(MINUTE).await;
+
+    let node = restart(&network, &[OWN]).await;
+    let app = router(node.clone());
+    sleep(MINUTE + MINUTE / 6).await;
+
+    assert!(node.snapshot().node("b").is_none_or(|state| state.num_key_values() < 12));
+    assert!(!condition(&app).await.caught_up);
+}
