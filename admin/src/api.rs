@@ -523,7 +523,8 @@ pub struct Forgotten {
 #[non_exhaustive]
 pub struct Targets {
     /// The first advertised IP address, with the metrics port. For `port-key=metrics-port`, the
-    /// key `metrics-ip` overrides the address, if it is shown.
+    /// key `metrics-ip` overrides the address, if it is shown. If the responding member has no
+    /// address yet, it uses the host in the request.
     pub targets: Vec<String>,
     /// `__meta_chitchat_cluster_id` and `__meta_chitchat_node_id`, for relabelling.
     pub labels: BTreeMap<String, String>,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chitchat::{ChitchatHandle, Error, JoinReport, NodeId};
+use chitchat::{ChitchatHandle, Error, JoinReport, NodeId, Stats};
 use futures_util::FutureExt as _;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
@@ -62,6 +62,12 @@ impl Checkup {
     /// See [`Facts::held_back`].
     pub(crate) fn held_back(&self) -> Option<ProblemKind> {
         Facts::gather(self).held_back()
+    }
+
+    /// The time since the start, without pauses of this process.
+    pub(crate) fn time_awake(&self, stats: &Stats) -> Duration {
+        let rounds = u32::try_from(stats.protocol.rounds).unwrap_or(u32::MAX);
+        self.since.elapsed().min(self.node.gossip_interval().saturating_mul(rounds))
     }
 
     /// `None` while the node waits for the state of its cluster.

@@ -4,14 +4,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, HOST};
+use axum::http::uri::Authority;
 use axum::response::{IntoResponse, Response};
-use chitchat::{NodeState, NodeStatus};
+use chitchat::{NodeId, NodeState, NodeStatus};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::time::timeout;
 
+use crate::access::OnUnixSocket;
 use crate::api::{METRICS_IP, METRICS_PORT, Targets};
 use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
 use crate::json_parts::whole;
@@ -22,6 +24,9 @@ use crate::view::View;
 /// How long a request for targets waits for the node to catch up. One that is its own only seed
 /// needs a moment to detect that.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this long, a ready node lists targets even if it has not caught up. It may be the only one
+/// that runs, and would otherwise never be scraped.
+const ALONE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `GET /metrics`: the node's current metrics.
 ///
@@ -38,6 +43,7 @@ pub(crate) async fn metrics(State(view): State<Arc<View>>) -> impl IntoResponse 
 pub(crate) async fn targets(
     State(view): State<Arc<View>>,
     mut parameters: Parameters,
+    request: Request,
 ) -> Result<Response, ErrorResponse> {
     let filter = NodeFilter::take(&mut parameters, &view.access)?;
     let port_key = parameters.take_one("port-key")?;
@@ -49,35 +55,87 @@ pub(crate) async fn targets(
     })?;
     view.access.require(&port_key)?;
 
-    // Prometheus keeps its targets after an error, but drops those that a list omits.
-    let _ = timeout(CATCH_UP_TIMEOUT, view.checkup.caught_up()).await;
-    let caught_up = view.checkup.update_caught_up();
-    if !caught_up {
-        return Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, NOT_CAUGHT_UP));
-    }
+    let endpoints = Endpoints {
+        reads_ip: port_key == METRICS_PORT && view.access.shows(METRICS_IP),
+        port_key,
+        own_id: view.node.id().node_id,
+        own_host: requested_host(&request),
+    };
+    wait_for_members(&view).await?;
 
     let cluster_id = view.node.snapshot().cluster_id().to_owned();
-    let reads_ip = port_key == METRICS_PORT && view.access.shows(METRICS_IP);
     let target = move |_: &View, state: &Arc<NodeState>| {
-        // Dead nodes remain targets, so that Prometheus reports them as down.
-        if !matches!(state.status(), NodeStatus::Alive | NodeStatus::Dead) {
-            return None;
-        }
-
-        let port: u16 = state.get(&port_key)?.parse().ok()?;
-        let mut addr = match state.get(METRICS_IP).map(str::parse) {
-            Some(Ok(ip)) if reads_ip => SocketAddr::new(ip, 0),
-            _ => *state.advertise_addrs().first()?,
-        };
-        addr.set_port(port);
-
+        let targets = vec![endpoints.of(state)?];
         let labels = [
             ("__meta_chitchat_cluster_id", &*cluster_id),
             ("__meta_chitchat_node_id", &state.id().node_id),
         ];
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        Some(whole(&Targets { targets: vec![addr.to_string()], labels: labels.map(owned).into() }))
+        Some(whole(&Targets { targets, labels: labels.map(owned).into() }))
     };
 
     Ok(list(view, filter, (String::new(), ""), target))
+}
+
+/// Fails while members may be missing. Prometheus keeps its targets after an error, but drops those
+/// that a list omits.
+async fn wait_for_members(view: &View) -> Result<(), ErrorResponse> {
+    let checkup = &view.checkup;
+    let has_waited = checkup.time_awake(&view.node.stats()) >= ALONE_TIMEOUT;
+    if has_waited && checkup.condition(view.access.ready_min_nodes).ready {
+        return Ok(());
+    }
+
+    match timeout(CATCH_UP_TIMEOUT, checkup.caught_up()).await {
+        Ok(Ok(())) => Ok(()),
+        _ => Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, NOT_CAUGHT_UP)),
+    }
+}
+
+/// Returns the name or IP address under which the client has reached this server.
+fn requested_host(request: &Request) -> String {
+    let header = request.headers().get(HOST);
+    let from_header = header.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    // HTTP/2 has the host in the URI.
+    let authority = from_header.as_ref().or(request.uri().authority());
+
+    let is_on_unix_socket = request.extensions().get::<OnUnixSocket>().is_some();
+    match authority {
+        Some(authority) if !is_on_unix_socket => authority.host().to_owned(),
+        _ => "localhost".to_owned(),
+    }
+}
+
+/// Determines where each member serves its metrics.
+struct Endpoints {
+    port_key: String,
+    /// Whether [`METRICS_IP`] overrides the advertised address.
+    reads_ip: bool,
+    own_id: NodeId,
+    /// A node that listens on all interfaces advertises no address until a peer has replied, so it
+    /// lists itself under this host.
+    own_host: String,
+}
+
+impl Endpoints {
+    /// Returns `host:port`, or `None` if the member is not a target.
+    fn of(&self, state: &NodeState) -> Option<String> {
+        // Dead nodes remain targets, so that Prometheus reports them as down.
+        if !matches!(state.status(), NodeStatus::Alive | NodeStatus::Dead) {
+            return None;
+        }
+
+        let port: u16 = state.get(&self.port_key)?.parse().ok()?;
+        let addr = match state.get(METRICS_IP).map(str::parse) {
+            Some(Ok(ip)) if self.reads_ip => Some(SocketAddr::new(ip, 0)),
+            _ => state.advertise_addrs().first().copied(),
+        };
+
+        let Some(mut addr) = addr else {
+            let is_self = state.id().node_id == self.own_id;
+            return is_self.then(|| format!("{}:{port}", self.own_host));
+        };
+        addr.set_port(port);
+        Some(addr.to_string())
+    }
 }

@@ -78,7 +78,6 @@ impl Facts<'_> {
         let members =
             if works_normally { BTreeMap::new() } else { node.health().unwrap_or_default() };
 
-        let rounds = u32::try_from(stats.protocol.rounds).unwrap_or(u32::MAX);
         let expires_at = stats.transport.credentials_expire_at;
         Facts {
             close_reason: node.close_reason(),
@@ -93,7 +92,7 @@ impl Facts<'_> {
             awaits_only_stored_peers: !caught_up && has_only_remembered_seeds(node),
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
-            time_awake: checkup.since.elapsed().min(interval.saturating_mul(rounds)),
+            time_awake: checkup.time_awake(&stats),
             has_expired: expires_at.is_some_and(|at| at < SystemTime::now()),
             has_address_warning: !stats.address_warnings.is_empty(),
             local_addrs: node.local_addrs(),

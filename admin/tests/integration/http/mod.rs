@@ -16,5 +16,6 @@ mod prometheus;
 mod schema;
 mod serve;
 mod stored_peers;
+mod targets;
 mod transfers;
 mod watch;

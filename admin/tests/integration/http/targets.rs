@@ -1,0 +1,63 @@
+//! The targets of a node without peers, and of members that have the same address.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, StatusCode};
+use chitchat::ChitchatConfig;
+use chitchat::transport::memory::MemoryNetwork;
+use chitchat_admin::api::Targets;
+use chitchat_admin::{Access, router_with};
+use tokio::time::sleep;
+use tower::ServiceExt as _;
+
+use crate::http::common::{ask, get, spawn};
+
+const TARGETS: &str = "/v1/targets?port-key=metrics-port";
+const PORT: (&str, &str) = ("metrics-port", "9000");
+
+/// Returns the node id and the address of each target.
+async fn listed(app: &Router, filter: &str) -> Vec<String> {
+    let targets: Vec<Targets> = get(app, &format!("{TARGETS}{filter}")).await;
+    let describe = |target: &Targets| {
+        format!("{} {}", target.labels["__meta_chitchat_node_id"], target.targets.concat())
+    };
+    targets.iter().map(describe).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ready_node_whose_seed_is_absent_lists_itself_after_a_minute() {
+    let node = spawn(&MemoryNetwork::new(1), "10.0.0.2", "b", &[PORT]).await;
+    let app = router_with(node.clone(), Access::full());
+    let never_ready = router_with(node, Access::full().ready_min_nodes(2));
+
+    sleep(Duration::from_secs(50)).await;
+    assert_eq!(ask(&app, "GET", TARGETS, "").await.0, StatusCode::SERVICE_UNAVAILABLE);
+
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(listed(&app, "").await, ["b 10.0.0.2:9000"]);
+    assert_eq!(ask(&never_ready, "GET", TARGETS, "").await.0, StatusCode::SERVICE_UNAVAILABLE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_no_address_yet_lists_itself_where_the_client_reached_it() {
+    let builder = ChitchatConfig::builder("test", "a").listen(["0.0.0.0:7280"]).tokio_clock();
+    let config = builder.initial_key_values([PORT]).build().expect("a configuration");
+    let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await;
+    let app = router_with(node.expect("the node starts"), Access::full().http_hosts(["a.test"]));
+
+    for (host, expected) in [
+        ("192.0.2.7:7281", "192.0.2.7:9000"),
+        ("[2001:db8::7]:7281", "[2001:db8::7]:9000"),
+        ("a.test", "a.test:9000"),
+    ] {
+        let request = Request::get(TARGETS).header("host", host).body(Body::empty());
+        let response = app.clone().oneshot(request.expect("a request")).await.expect("it answers");
+        let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");
+        let targets: Vec<Targets> = serde_json::from_slice(&body).expect("targets");
+        let addrs: Vec<_> = targets.iter().flat_map(|target| &target.targets).collect();
+        assert_eq!(addrs, [expected]);
+    }
+    assert_eq!(listed(&app, "").await, ["a localhost:9000"]);
+}
