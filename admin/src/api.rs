@@ -517,7 +517,8 @@ pub struct Forgotten {
 ///
 /// `port-key` is the name of the key that contains each member's metrics port. Members without this
 /// key are omitted. `status` and `where` filter members as for [`Nodes`]. Dead members are
-/// included, so that Prometheus reports them as down.
+/// included, so that Prometheus reports them as down. An endpoint that several members have is
+/// listed once, for a live member if there is one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[non_exhaustive]

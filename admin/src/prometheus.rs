@@ -1,5 +1,7 @@
 //! Metrics and service discovery for Prometheus.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::uri::Authority;
 use axum::response::{IntoResponse, Response};
-use chitchat::{NodeId, NodeState, NodeStatus};
+use chitchat::{ClusterStateSnapshot, NodeId, NodeState, NodeStatus};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::time::timeout;
 
@@ -63,8 +65,14 @@ pub(crate) async fn targets(
     };
     wait_for_members(&view).await?;
 
-    let cluster_id = view.node.snapshot().cluster_id().to_owned();
+    let snapshot = view.node.snapshot();
+    let cluster_id = snapshot.cluster_id().to_owned();
+    let superseded = endpoints.superseded(&snapshot, &filter);
     let target = move |_: &View, state: &Arc<NodeState>| {
+        if superseded.contains(&state.id().node_id) {
+            return None;
+        }
+
         let targets = vec![endpoints.of(state)?];
         let labels = [
             ("__meta_chitchat_cluster_id", &*cluster_id),
@@ -137,5 +145,29 @@ impl Endpoints {
         };
         addr.set_port(port);
         Some(addr.to_string())
+    }
+
+    /// Returns the members whose endpoint is listed for another member.
+    ///
+    /// An address may have passed to a new node, which Prometheus would then also scrape under the
+    /// old one's name. A live member takes precedence even if `filter` omits it. Otherwise, the
+    /// selected member that started last does.
+    fn superseded(&self, snapshot: &ClusterStateSnapshot, filter: &NodeFilter) -> BTreeSet<NodeId> {
+        let mut members: Vec<_> = snapshot.nodes().collect();
+        members.sort_by_cached_key(|state| {
+            let is_alive = state.status() == NodeStatus::Alive;
+            Reverse((is_alive, filter.admits(state), state.id().generation_id))
+        });
+
+        let mut taken = BTreeSet::new();
+        let mut superseded = BTreeSet::new();
+        for state in members {
+            let Some(endpoint) = self.of(state) else { continue };
+            let is_first = taken.insert(endpoint);
+            if !is_first {
+                superseded.insert(state.id().node_id.clone());
+            }
+        }
+        superseded
     }
 }

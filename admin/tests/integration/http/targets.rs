@@ -9,6 +9,7 @@ use chitchat::ChitchatConfig;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::Targets;
 use chitchat_admin::{Access, router_with};
+use chitchat_test_support::wait::until;
 use tokio::time::sleep;
 use tower::ServiceExt as _;
 
@@ -60,4 +61,38 @@ async fn a_node_that_has_no_address_yet_lists_itself_where_the_client_reached_it
         assert_eq!(addrs, [expected]);
     }
     assert_eq!(listed(&app, "").await, ["a localhost:9000"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_address_is_listed_once_and_never_for_a_dead_member_while_a_live_one_has_it() {
+    let network = MemoryNetwork::new(1);
+    let seed = spawn(&network, "10.0.0.1", "a", &[]).await;
+    let app = router_with(seed.clone(), Access::full());
+
+    // The order of the names differs from that of the starts.
+    for (crashes, name) in ["c", "d", "b"].into_iter().enumerate() {
+        let expected = [format!("{name} 10.0.0.2:9000")];
+        let node = spawn(&network, "10.0.0.2", name, &[PORT]).await;
+        until("it joins", || seed.snapshot().live_nodes().count() == 2).await;
+        assert_eq!(listed(&app, "").await, expected);
+        assert_eq!(listed(&app, "&status=dead").await, [""; 0]);
+
+        node.shutdown().await.expect("it stops");
+        until("it is dead", || seed.snapshot().dead_nodes().count() == crashes + 1).await;
+        assert_eq!(listed(&app, "").await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn live_members_that_share_an_endpoint_are_one_target_whichever_is_selected() {
+    let network = MemoryNetwork::new(1);
+    let keys = |role| [PORT, ("metrics-ip", "192.0.2.7"), ("role", role)];
+    let a = spawn(&network, "10.0.0.1", "a", &keys("x")).await;
+    let _b = spawn(&network, "10.0.0.2", "b", &keys("y")).await;
+    until("they meet", || a.snapshot().live_nodes().count() == 2).await;
+    let app = router_with(a, Access::full());
+
+    assert_eq!(listed(&app, "").await.len(), 1);
+    assert_eq!(listed(&app, "&where=role=x").await, ["a 192.0.2.7:9000"]);
+    assert_eq!(listed(&app, "&where=role=y").await, ["b 192.0.2.7:9000"]);
 }
