@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_protocol::{NodeId, NodeStatus};
-use chitchat_transport::Report;
+use chitchat_transport::{Report, UnreachableReason};
 use tokio::time::sleep;
 
 use crate::background::warn_if_hung;
@@ -168,6 +168,14 @@ impl Rejections {
                 // Keep trying this address, because the peer may only be overloaded.
                 Report::RejectedByPeer { addr, reason, .. } if self.remaining.contains(&addr) => {
                     self.reason = format!("the node there rejected this one: {reason}");
+                }
+                // Another cluster at a remembered address is reported in this form.
+                Report::Unreachable {
+                    node_id: None,
+                    addr,
+                    reason: UnreachableReason::Other(reason),
+                } if self.remaining.contains(&addr) => {
+                    self.reason = reason.to_string();
                 }
                 _ => {}
             }

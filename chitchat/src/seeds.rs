@@ -119,10 +119,14 @@ impl Seeds {
         self.configured().any(|(name, seed)| seed.addrs.contains(addr) && is_address(name))
     }
 
+    /// Returns whether a configured seed has this address.
+    pub(crate) fn is_configured(&self, addr: &SocketAddr) -> bool {
+        self.configured().any(|(_, seed)| seed.addrs.contains(addr))
+    }
+
     /// Returns whether this address is a seed only because a peer had it before a restart.
-    fn only_remembers(&self, addr: &SocketAddr) -> bool {
-        self.by_name.values().any(|seed| seed.addrs.contains(addr))
-            && !self.configured().any(|(_, seed)| seed.addrs.contains(addr))
+    pub(crate) fn only_remembers(&self, addr: &SocketAddr) -> bool {
+        self.by_name.values().any(|seed| seed.addrs.contains(addr)) && !self.is_configured(addr)
     }
 
     /// Returns the addresses that a starting node does not wait for.

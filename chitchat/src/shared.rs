@@ -278,6 +278,11 @@ impl Shared {
         Some(self.transport.upgrade()?.limits())
     }
 
+    /// Returns the transport's notary, unless it has none or has closed.
+    pub(crate) fn notary(&self) -> Option<Arc<dyn chitchat_protocol::Notary>> {
+        self.transport.upgrade()?.notary()
+    }
+
     fn transport_stats(&self) -> TransportStats {
         match self.transport.upgrade() {
             Some(transport) => transport.stats(),

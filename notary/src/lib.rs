@@ -61,6 +61,13 @@ pub trait Notary: Send + Sync + fmt::Debug {
 
     /// Returns whether `signature` is a valid signature of `head` by `key`.
     fn verify(&self, key: &PublicKey, head: &[u8], signature: &Signature) -> bool;
+
+    /// Returns whether the name that a rejected peer presented belongs to no node of this cluster.
+    /// Not part of the API.
+    #[doc(hidden)]
+    fn __is_foreign(&self, _presented: &str) -> bool {
+        false
+    }
 }
 
 /// Why a credential was not issued or not accepted. The text is safe to log.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// Marks the end of a truncated text.
-const ELLIPSIS: &str = "...";
+pub(crate) const ELLIPSIS: &str = "...";
 
 /// Makes bytes from an untrusted source safe for logs and error messages.
 ///

@@ -23,7 +23,7 @@ use webpki::EndEntityCert;
 use crate::credentials::Credentials;
 use crate::der::ED25519_PKCS8_PREFIX;
 use crate::error::TlsError;
-use crate::name::check::could_name;
+use crate::name::check::{could_name, is_foreign};
 use crate::node::NodeTls;
 use crate::verify::common_keys::{has_common_key, is_common_ed25519};
 use crate::verify::identity::{IdentityError, PeerRole};
@@ -117,6 +117,11 @@ impl Notary for TlsNotary {
             .filter(|(scheme, _)| *scheme == SignatureScheme::ED25519)
             .flat_map(|(_, algorithms)| *algorithms)
             .any(|algorithm| algorithm.verify_signature(key, head, signature).is_ok())
+    }
+
+    fn __is_foreign(&self, presented: &str) -> bool {
+        let names = &self.tls.binding.names;
+        is_foreign(presented, &names.template, &names.cluster_id)
     }
 }
 

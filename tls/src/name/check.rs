@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use percent_encoding::percent_decode;
 
-use crate::escape::shown_san;
+use crate::escape::{ELLIPSIS, shown_san};
 use crate::name::dns;
 use crate::name::san::{SanNames, SanTemplate};
 use crate::name::segment::SanError;
@@ -138,6 +138,23 @@ impl Expected<'_> {
     }
 }
 
+/// Returns whether a certificate names no node of this cluster, judging by the SANs that an error
+/// [shows](IdentityError::presented). If those may be incomplete, it returns `false`.
+pub(crate) fn is_foreign(shown: &str, template: &SanTemplate, cluster_id: &str) -> bool {
+    // An error shows no DNS names if the certificate also has URIs.
+    let may_hide_dns_names = template.is_dns() && !shown.starts_with(dns::PREFIX);
+    if may_hide_dns_names || shown.ends_with(ELLIPSIS) {
+        return false;
+    }
+
+    let names_cluster = |template| {
+        let expected = Expected { template, cluster_id, node_id: None };
+        shown.split(", ").any(|san| expected.check_san(san.as_bytes()).is_ok())
+    };
+    // Certificates from a secret have the default form, whatever the template is.
+    !names_cluster(template) && !names_cluster(SanTemplate::standard())
+}
+
 /// Returns whether a peer with any other template could read this node id from the certificate.
 pub(crate) fn could_name(end_entity: &[u8], node_id: &str) -> bool {
     let Some(sans) = Sans::of(end_entity) else { return false };
@@ -147,4 +164,32 @@ pub(crate) fn could_name(end_entity: &[u8], node_id: &str) -> bool {
 
     segments.any(|segment| percent_decode(segment).eq(node_id.bytes()))
         || labels.any(|label| label.eq_ignore_ascii_case(node_id.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_foreign_only_if_it_cannot_be_that_of_a_member() {
+        let standard = "chitchat://{cluster_id}/{node_id}";
+        let without_cluster = "spiffe://example.org/blue/{node_id}";
+        let by_dns = "DNS:{node_id}.{cluster_id}.example.org";
+
+        for (template, shown, expected) in [
+            (standard, "chitchat://green/blue", true),
+            (standard, "chitchat://blue/a", false),
+            (standard, "https://example.org/a, chitchat://blue/a", false),
+            (standard, "https://example.org/a, chitc...", false),
+            (without_cluster, "spiffe://example.org/green/a", true),
+            (without_cluster, "spiffe://example.org/blue/a", false),
+            (without_cluster, "chitchat://blue/a", false),
+            (by_dns, "DNS:a.green.example.org", true),
+            (by_dns, "DNS:www.example.org, DNS:a.blue.example.org", false),
+            (by_dns, "spiffe://example.org/a", false),
+        ] {
+            let template: SanTemplate = template.parse().unwrap();
+            assert_eq!(is_foreign(shown, &template, "blue"), expected, "{shown}");
+        }
+    }
 }

@@ -16,6 +16,7 @@ mod prometheus;
 mod schema;
 mod serve;
 mod stored_peers;
+mod taken_address;
 mod targets;
 mod transfers;
 mod watch;
