@@ -245,6 +245,11 @@ impl Token {
     /// What a node echoes before the peer has replied.
     pub(crate) const NONE: Token = Token(0);
 
+    #[cfg(test)]
+    pub(crate) fn new(value: u64) -> Token {
+        Token(value)
+    }
+
     /// Returns the value for [`Header::echo`].
     pub(crate) fn echo(self) -> u64 {
         self.0

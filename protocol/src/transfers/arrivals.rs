@@ -136,4 +136,13 @@ mod tests {
         assert_eq!(record(u32::MAX), ((1, 10), false));
         assert_eq!(record(1), ((4, 40), true));
     }
+
+    #[test]
+    fn a_part_that_is_too_far_ahead_takes_no_memory() {
+        let mut arrivals = Arrivals::new(Timestamp::ZERO);
+        for index in [MAX_AHEAD - 1, MAX_AHEAD, u32::MAX] {
+            arrivals.record(Part { index, last: false, more: false }, 10, true, Timestamp::ZERO);
+        }
+        assert_eq!(arrivals.count(), 1);
+    }
 }

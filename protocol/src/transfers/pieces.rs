@@ -302,3 +302,6 @@ impl Pieces {
         held
     }
 }
+
+#[cfg(test)]
+mod tests;

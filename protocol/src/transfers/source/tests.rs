@@ -1,3 +1,4 @@
+mod limits;
 mod uplink;
 
 use super::*;

@@ -10,7 +10,7 @@ use chitchat_simulation::{Bottleneck, Captured, Puppet, Sim, for_seeds_at_least}
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{cluster, mallory, true_part};
+use super::{cluster, isolate, mallory, true_part};
 
 /// The kinds of annexes.
 const PULL: u64 = 1;
@@ -104,6 +104,38 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
         }
         panic!("they do not arrive: {:?}", sim.host(joiner).running().transfers(sim.now()));
     });
+}
+
+/// Honest sources skip the bytes that a reader holds, so a stored false piece would spoil the value.
+#[test]
+fn pieces_that_no_pull_has_requested_are_dropped() {
+    let (mut sim, mut mallory, offer) = with_long_values(1);
+    let joiner = sim.add_host(Sim::config("joiner"), &[0]);
+    isolate(&mut sim, joiner);
+    sim.start(joiner);
+    mallory.join(&mut sim, joiner, &[]);
+
+    let token = mallory.token;
+    let mut follow_up = |sim: &mut Sim, delta, annex: &[u64]| {
+        let gossip = Gossip { give: vec![delta], ..Gossip::default() };
+        let bytes = annexed(&mallory, token, gossip, annex);
+        mallory.say(sim, joiner, &bytes);
+    };
+    follow_up(&mut sim, offer.clone(), &[]);
+    let mut rng = StdRng::seed_from_u64(1);
+    for offset in (0..60_000).step_by(3_000) {
+        let (piece, annex) = false_piece(&offer, offset, &mut rng);
+        follow_up(&mut sim, piece, &annex);
+    }
+
+    let transfers = sim.host(joiner).running().transfers(sim.now());
+    let [transfer] = &*transfers else { panic!("{transfers:?}") };
+    assert_eq!(transfer.source.as_deref(), Some("mallory"));
+    assert_eq!(transfer.received_bytes, 0);
+
+    sim.links.heal();
+    sim.expect_within(20, "the values", |sim| sim.host(joiner).get("node-2", "a").is_some());
+    assert_eq!(sim.host(joiner).running().counters().deltas_mismatched, 0);
 }
 
 #[test]
