@@ -427,6 +427,27 @@ fn a_later_part_does_not_extend_a_limited_lease() {
 }
 
 #[test]
+fn aligning_a_batch_does_not_revive_a_pushed_key_that_has_expired() {
+    let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
+    let state = [set("pushed", 1, Some(1_000)), set("last", 2, Some(1_000))];
+    let part = |to: u64| {
+        let entries = vec![state[to as usize - 1].clone()];
+        LogDelta { from: to - 1, to, entries, ..whole(2, 0, state.to_vec()) }
+    };
+
+    let begin = Timestamp::ZERO;
+    assert_eq!(copy.apply_part(&mut fetch, &part(1), &limits, begin), Ok(Applied::Staged));
+    let push = whole(1, 0, state[..1].to_vec());
+    assert_eq!(copy.apply_push(&mut fetch, &push, &limits, begin), Ok(Applied::Advanced));
+
+    let later = Timestamp::from_millis(1_500);
+    assert!(copy.expire(fetch.as_deref_mut(), later));
+    assert_eq!(copy.apply_part(&mut fetch, &part(2), &limits, later), Ok(Applied::Advanced));
+    assert_eq!(copy.get("pushed").map(|entry| entry.value()), Some(None));
+    assert!(copy.get("last").is_some_and(|entry| entry.is_readable()));
+}
+
+#[test]
 fn the_deadlines_of_a_large_batch_are_aligned_in_slices() {
     let (mut copy, mut fetch, limits) = (LogCopy::new(), None, Limits::default());
     let last = 3 * SLICE_ENTRIES as u64;
