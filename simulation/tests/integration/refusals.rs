@@ -6,8 +6,8 @@ use std::time::Duration;
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
 use chitchat_simulation::{
-    Bottleneck, Captured, HostId, Sim, first_cases, for_seeds, for_seeds_at_least, quick_or_full,
-    skips_in_quick_run, text_of,
+    Bottleneck, Captured, HostId, Puppet, Sim, first_cases, for_seeds, for_seeds_at_least,
+    quick_or_full, skips_in_quick_run, text_of,
 };
 
 use crate::topologies::{expect_no_false_death, network, start};
@@ -152,6 +152,27 @@ fn a_process_that_is_restarted_is_alive_and_its_next_crash_is_noticed_as_fast() 
         slowest
     });
     assert!(slowest_of_three <= INTERVAL * 4, "{slowest_of_three:?}");
+}
+
+/// Until its log arrives, the new run is not a member, and the crashed one is still listed.
+#[test]
+fn messages_of_the_next_run_do_not_answer_the_check_of_a_crashed_one() {
+    for_seeds(10, |seed| {
+        let mut sim = settled(seed, 4, true);
+        let mut next_run = Puppet::new("node-3", 1);
+        next_run.verified = Some("node-3".into());
+        next_run.incarnation.generation_id = sim.wall_clock();
+        sim.kill_process(3);
+
+        for _ in 0..3 * 10 {
+            for host in 0..3 {
+                next_run.beat(&mut sim, host);
+            }
+            sim.run_for(INTERVAL / 10);
+        }
+        assert!(sim.all_give("node-3", Some(NodeStatus::Dead)), "{}", sim.describe());
+        assert!((0..3).all(|host| is_port_closed(&sim, host, 3)));
+    });
 }
 
 /// A node that still lacks the leave tells it from a crash by that version.
