@@ -18,6 +18,7 @@ mod full_queues;
 mod hostile;
 mod identity;
 mod incarnations;
+mod last_push;
 mod leases;
 mod leave;
 mod liveness;
