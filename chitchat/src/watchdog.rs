@@ -117,3 +117,45 @@ fn keep_checking() {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::Wake;
+
+    use chitchat_test_support::wait::block_until;
+
+    use super::*;
+
+    struct WasWoken(AtomicBool);
+
+    impl Wake for WasWoken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Adds a task that is already overdue, waits until it is woken, and ends it.
+    fn expect_wake(timeout: Duration) {
+        let was_woken = Arc::new(WasWoken(AtomicBool::new(false)));
+        let waker = Waker::from(Arc::clone(&was_woken));
+        let watched = Arc::new(Watched { waker, timeout, deadline: Mutex::new(Instant::now()) });
+
+        register(&watched).unwrap();
+        block_until("the task is woken", || was_woken.0.load(Ordering::Relaxed));
+    }
+
+    /// Other nodes in this process would also wake the thread, so this is not an integration test.
+    #[test]
+    fn a_new_task_is_watched_although_the_thread_is_idle_or_waits_for_another() {
+        const SHORT: Duration = Duration::from_millis(1);
+        const LONG: Duration = Duration::from_secs(3_600);
+
+        expect_wake(SHORT);
+        // Lets the thread find that no task is left. The test passes even if it has not.
+        thread::sleep(SHORT * 50);
+
+        expect_wake(LONG);
+        expect_wake(SHORT);
+    }
+}
