@@ -4,6 +4,7 @@ mod acceptor;
 mod conformance;
 mod connector;
 mod families;
+mod stream_errors;
 
 use std::collections::HashMap;
 use std::future::{pending, ready};
