@@ -1,13 +1,15 @@
 //! An agent, observed by another node in this process.
 
+use std::fs::DirEntry;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use chitchat::udp::PlainUdpTransport;
 use chitchat::{ChitchatConfig, ChitchatHandle, ClusterStateSnapshot, NodeStatus};
 use chitchat_test_support::detector::detecting_phi;
+use chitchat_test_support::process::output;
 use chitchat_test_support::wait::{BLOCKING_LIMIT, block_for, block_until, soon};
 use tempfile::TempDir;
 
@@ -290,6 +292,47 @@ fn a_node_that_hangs_is_not_reported_as_alive() {
     for (intervals, rounds, is_alive) in [(1, 1, true), (3, 1, true), (4, 1, false), (9, 2, true)] {
         assert_eq!(progress.record(rounds, begin + INTERVAL * intervals), is_alive);
     }
+}
+
+/// Only the node's thread hangs. The one that notifies the service manager keeps running.
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+#[test]
+#[allow(clippy::print_stdout, reason = "it says what is skipped")]
+fn the_watchdog_is_only_notified_while_the_rounds_continue() {
+    /// The agent would notify the watchdog 40 times in this period.
+    const SILENCE: Duration = Duration::from_secs(1);
+
+    let manager = Manager::new();
+    let agent = manager.start(&["--gossip-interval=50ms"]);
+    manager.expect(&["READY=1", "WATCHDOG=1"]);
+
+    let Some(mut strace) = suspend_node_thread(&agent) else {
+        return println!("skipped: strace is missing, or may not attach");
+    };
+    manager.socket.set_read_timeout(Some(SILENCE)).expect("a timeout");
+    block_until("the notifications end", || manager.socket.recv(&mut [0; 100]).is_err());
+
+    strace.kill();
+    manager.socket.set_read_timeout(Some(BLOCKING_LIMIT)).expect("a timeout");
+    manager.expect(&["WATCHDOG=1"]);
+}
+
+/// Keeps the thread of an agent's node in its next wait, until the returned process is killed.
+fn suspend_node_thread(agent: &Running) -> Option<Running> {
+    output(Command::new("strace").arg("-V")).ok()?;
+
+    let threads = std::fs::read_dir(format!("/proc/{}/task", agent.id())).expect("it runs");
+    let has_node = |thread: &DirEntry| {
+        std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "node\n")
+    };
+    let thread = threads.flatten().find(has_node).expect("the node has a thread");
+
+    let mut command = Command::new("strace");
+    command.args(["-o/dev/null", "-etrace=/^epoll_p?wait"]);
+    command.args(["-einject=/^epoll_p?wait:delay_enter=2000s", "-p"]).arg(thread.file_name());
+    let mut strace = Running::start(&mut command);
+    let is_attached = strace.log_line("attach").contains("attached");
+    is_attached.then_some(strace)
 }
 
 /// glibc reads its configuration from a pipe here, so the lookup never ends.
