@@ -21,6 +21,7 @@ mod incarnations;
 mod last_push;
 mod leases;
 mod leave;
+mod leaving_sources;
 mod liveness;
 mod liveness_checker;
 mod long_links;

@@ -1,6 +1,7 @@
 //! A reader that gets hand-made deltas from its peers.
 
 mod deltas;
+mod leavers;
 mod pulls;
 
 use rand::SeedableRng;
