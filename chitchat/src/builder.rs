@@ -188,6 +188,12 @@ impl ChitchatConfigBuilder {
     /// When the budget runs low, the node only announces changes. Peers then pull them, which adds
     /// a round trip.
     ///
+    /// A value above the default declares that the network is fast. In proportion to it, the node
+    /// then pushes each write at higher write rates, up to 1,000 per second in the cluster. Over
+    /// QUIC, it also sends more of a large write before it waits for a confirmation. Both limits
+    /// reach their maximum at 4 MiB/s. This costs CPU time, and large writes take much longer if
+    /// the uplink suddenly slows down.
+    ///
     /// Default: 65,536 bytes per second. Minimum: 1,024.
     pub fn push_bytes_per_second(mut self, bytes: u64) -> Self {
         self.protocol.push_bytes_per_second = bytes;

@@ -11,7 +11,7 @@ use crate::limits::{Limits, LinkLimits, MAX_KEY_LEN, MAX_PACKED_LEN};
 use crate::liveness;
 use crate::log::{MAX_ADDRS, MAX_VERSION, OwnLog};
 use crate::time::Timestamp;
-use crate::tuning::SHARED_SILENCE;
+use crate::tuning::{DEFAULT_PUSH_RATE, Headroom, SHARED_SILENCE};
 use crate::wire::{MAX_CREDENTIAL_LEN, VersionRange, single_entry_overhead};
 
 /// The settings of the protocol's state machine.
@@ -78,8 +78,10 @@ pub struct Config {
     pub max_push_delay: Option<Duration>,
     /// Traffic budget for pushes and the requests that follow from them, in bytes per second.
     ///
-    /// When it runs low, changes are only offered, and their recipients pull them. Default: 65,536;
-    /// at least 1,024.
+    /// When it runs low, changes are only offered, and their recipients pull them. Above the
+    /// default, it also raises the write rate up to which changes are pushed, and how much of a
+    /// large write is sent before it is confirmed (docs/internals/algorithm.md, rule N7). Default:
+    /// 65,536; at least 1,024.
     pub push_bytes_per_second: u64,
     /// A node is marked dead when its phi exceeds this.
     ///
@@ -149,7 +151,7 @@ impl Config {
             push_fanout: 3,
             push_delay: Duration::from_millis(20),
             max_push_delay: None,
-            push_bytes_per_second: 65_536,
+            push_bytes_per_second: DEFAULT_PUSH_RATE,
             phi_threshold: 8.0,
             max_interval: None,
             shared_silence_grace_period: None,
@@ -210,6 +212,10 @@ impl Config {
     /// A node that is silent for longer is no longer gossiped (rule L6).
     pub(crate) fn max_heartbeat_age(&self) -> Duration {
         self.dead_node_grace_period() / 2
+    }
+
+    pub(crate) fn headroom(&self) -> Headroom {
+        Headroom::of(self.push_bytes_per_second)
     }
 
     /// Returns the minimum grace period, which lets all nodes detect a failure before the removal.

@@ -52,6 +52,7 @@ impl Node {
         let needs_dial = !contact.reach.is_connected(self.now);
         let is_multiplexed = contact.is_multiplexed && !needs_dial;
         let round_trip = self.exchanges.round_trip_to(contact.round_trip.distance());
+        let window = push_window(round_trip, is_multiplexed, self.config.headroom());
         let max_window = contact.last_delivery.max_first_window();
 
         Some(Request {
@@ -60,7 +61,7 @@ impl Node {
             token,
             nonce,
             step: PullStep::Open { offers_credit: true, asks_to_fetch: false },
-            window: Window::new(push_window(round_trip, is_multiplexed).min(max_window)),
+            window: Window::new(window.min(max_window)),
             logs: vec![Cursor::new(log, Held::default())],
             wants_more: false,
             is_validated: true,

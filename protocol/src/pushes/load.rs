@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 use crate::tuning::{
     BUSY_CHANGES, BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG,
     FEW_CHANGES, LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY,
-    MAX_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE,
+    MAX_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE, busy_changes,
 };
 
 /// One delta counts as at most this many changes or entries. Otherwise a single fast writer would
@@ -65,9 +65,11 @@ pub(super) struct Load {
     entries: f64,
     /// The number of members that have joined or restarted.
     starts: f64,
-    /// The count above which the cluster is busy: [`BUSY_CHANGES`], or as low as [`FEW_CHANGES`] on
-    /// a slow host.
+    /// The count above which the cluster is busy: `full_limit`, or as low as [`FEW_CHANGES`] on a
+    /// slow host.
     limit: f64,
+    /// The limit on a host that keeps up, which is [`BUSY_CHANGES`] with the default settings.
+    full_limit: f64,
     /// When `changes` last exceeded the limit. Cleared after [`BUSY_HOLD`], or as soon as the count
     /// falls to the limit's [`QUIET_SHARE`].
     exceeded_at: Option<Timestamp>,
@@ -77,12 +79,14 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new(now: Timestamp) -> Load {
+    pub(super) fn new(config: &Config, now: Timestamp) -> Load {
+        let full_limit = busy_changes(config.push_delay, config.headroom());
         Load {
             changes: 0.0,
             entries: 0.0,
             starts: 0.0,
-            limit: BUSY_CHANGES,
+            limit: full_limit,
+            full_limit,
             exceeded_at: None,
             queued: Vec::new(),
             counted_at: now,
@@ -98,7 +102,7 @@ impl Load {
         self.changes *= decay;
         self.entries *= decay;
         self.starts *= decay;
-        self.limit = (self.limit + elapsed.div_duration_f64(LIMIT_RECOVERY)).min(BUSY_CHANGES);
+        self.recover(elapsed);
 
         let is_quiet = self.changes <= self.limit * QUIET_SHARE;
         let has_hold_expired = self.exceeded_at.is_some_and(|at| now.since(at) > BUSY_HOLD);
@@ -107,8 +111,23 @@ impl Load {
         }
     }
 
+    /// Raises a lowered limit. Headroom speeds up only the part above [`BUSY_CHANGES`], so that a
+    /// slow host returns to pushes no more often than without it.
+    fn recover(&mut self, elapsed: Duration) {
+        let recovered = self.limit + elapsed.div_duration_f64(LIMIT_RECOVERY);
+        let beyond_default = (recovered - self.limit.max(BUSY_CHANGES)).max(0.0);
+        let bonus = beyond_default * (self.full_limit / BUSY_CHANGES - 1.0);
+        self.limit = (recovered + bonus).min(self.full_limit);
+    }
+
     fn is_busy(&self) -> bool {
         self.exceeded_at.is_some()
+    }
+
+    /// Returns whether a node with the default settings may be busy, although this one is not.
+    pub(super) fn relies_on_headroom(&self) -> bool {
+        let may_exceed_default = self.changes > BUSY_CHANGES * QUIET_SHARE;
+        self.full_limit > BUSY_CHANGES && may_exceed_default && !self.is_busy()
     }
 
     pub(super) fn record_change(&mut self) {
@@ -166,7 +185,7 @@ impl Load {
 
     /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        let exceeds_lowered_limit = self.is_busy() && self.limit < BUSY_CHANGES;
+        let exceeds_lowered_limit = self.is_busy() && self.limit < self.full_limit;
         let own_wait = if condition.is_overloaded || exceeds_lowered_limit {
             Some(Wait::SlowHost)
         } else {
@@ -240,7 +259,7 @@ mod tests {
     fn changes_and_late_timers_slow_pushes_down_unless_the_delay_is_bounded() {
         let mut config = config();
         let fastest = Mode::Push(config.push_delay * *LIST_DELAYS.start());
-        let mut load = Load::new(Timestamp::ZERO);
+        let mut load = Load::new(&config, Timestamp::ZERO);
         load.record_delta(10_000, 10_000);
         assert_eq!(mode(&load, &config, NO_LAG), fastest, "one batch");
         (0..100).for_each(|_| load.record_change());
@@ -256,14 +275,14 @@ mod tests {
 
     #[test]
     fn a_load_that_wavers_around_the_threshold_switches_the_mode_once() {
-        let mut load = Load::new(Timestamp::ZERO);
+        let mut load = Load::new(&config(), Timestamp::ZERO);
         let counts = [70, 90, 70, 90, 70, 40].map(|per_second| switches(&mut load, per_second));
         assert_eq!(counts, [0, 1, 0, 0, 0, 1]);
     }
 
     #[test]
     fn many_starts_are_exchanged_and_do_not_hold_up_own_writes() {
-        let mut load = Load::new(Timestamp::ZERO);
+        let mut load = Load::new(&config(), Timestamp::ZERO);
         (0..100).for_each(|_| load.record_start());
         assert!(matches!(mode(&load, &config(), NO_LAG), Mode::Exchange(_)));
         assert_eq!(load.decide(&config(), Condition::default()).own_wait, None);
@@ -274,7 +293,7 @@ mod tests {
         let config = config();
         let lag = config.gossip_interval / 6;
         let condition = Condition { lag, is_overloaded: true, is_spoke: false };
-        let decision = Load::new(Timestamp::ZERO).decide(&config, condition);
+        let decision = Load::new(&config, Timestamp::ZERO).decide(&config, condition);
         assert_eq!(decision, Decision { mode: Mode::Rounds, own_wait: Some(Wait::SlowHost) });
     }
 
@@ -282,7 +301,7 @@ mod tests {
     fn a_host_is_slow_only_if_its_timers_are_late_and_replies_of_several_peers_wait() {
         let late = Duration::from_millis(5);
         let after_replies = |peers: [&str; 3], lag| {
-            let mut load = Load::new(Timestamp::ZERO);
+            let mut load = Load::new(&config(), Timestamp::ZERO);
             switches(&mut load, 40);
             peers.into_iter().for_each(|peer| load.record_reply(peer, true, lag));
             load
@@ -293,5 +312,39 @@ mod tests {
         assert_eq!(load.decide(&config(), Condition::default()).own_wait, Some(Wait::SlowHost));
         let next_try = (0..20).position(|_| switches(&mut load, 40) > 0);
         assert!(next_try > Some(10), "{next_try:?}");
+    }
+
+    fn load_with(push_bytes_per_second: u64) -> Load {
+        Load::new(&Config { push_bytes_per_second, ..config() }, Timestamp::ZERO)
+    }
+
+    #[test]
+    fn the_limit_grows_with_the_budget_up_to_a_thousand_changes_per_second() {
+        let limits =
+            [1 << 10, 64 << 10, 128 << 10, 4 << 20, u64::MAX].map(|rate| load_with(rate).limit);
+        assert_eq!(limits, [80.0, 80.0, 160.0, 1_000.0, 1_000.0]);
+
+        // With shorter delays, the count covers less time.
+        let limit_with_delay = |millis| {
+            let push_delay = Duration::from_millis(millis);
+            let config = Config { push_delay, push_bytes_per_second: 4 << 20, ..config() };
+            Load::new(&config, Timestamp::ZERO).limit.round()
+        };
+        assert_eq!([1, 10].map(limit_with_delay), [80.0, 500.0]);
+    }
+
+    #[test]
+    fn a_halved_limit_recovers_within_90_seconds_at_any_write_rate() {
+        for per_second in [40, 90, 125, 400, 700] {
+            let mut load = load_with(4 << 20);
+            switches(&mut load, per_second);
+            for peer in ["a", "b"] {
+                load.record_reply(peer, true, Duration::from_millis(5));
+            }
+            assert_eq!(load.decide(&config(), Condition::default()).own_wait, Some(Wait::SlowHost));
+
+            let periods = (0..).position(|_| switches(&mut load, per_second) > 0).unwrap();
+            assert!((30..90).contains(&(periods * 5)), "{per_second}: {periods} periods of 5 s");
+        }
     }
 }

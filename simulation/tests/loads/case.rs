@@ -19,6 +19,7 @@ const WORDS: &[(&str, f64)] = &[
     ("warm", 3.0), // the load before the measurement, to which the nodes adapt
     ("secs", 5.0), // the length of the measurement
     ("interval", 500.0),
+    ("fast", 0.0), // the number of nodes, from the first, that may push 4 MiB/s
     // The load.
     ("rate", 0.0),    // batches per second in the cluster
     ("writers", 0.0), // 0 for all
@@ -96,6 +97,9 @@ impl Case {
         for host in 0..nodes {
             let mut config = Sim::config(&format!("web{seed}-{host}"));
             config.gossip_interval = self.time("interval");
+            if host < self.count("fast") {
+                config.push_bytes_per_second = 4 << 20;
+            }
             sim.add_host_with(config, link, &seeds);
             sim.start(host);
             sim.run_for(self.time("interval") / nodes as u32);

@@ -2,6 +2,7 @@
 //! (`case.rs`), with the figures that were last recorded for it.
 
 mod case;
+mod fast_networks;
 mod recovery;
 mod run;
 mod table;

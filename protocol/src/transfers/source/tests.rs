@@ -79,7 +79,7 @@ impl Fixture {
         entries.seal(|_| None);
         let settings = Settings::new(&Limits::default(), LINK, INTERVAL);
         Fixture {
-            source: Source::new(settings, "source".into()),
+            source: Source::new(settings, Headroom::NONE, "source".into()),
             log: Log { owner: owner.into(), entries },
             now,
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::time::Timestamp;
 use crate::transfers::Request;
-use crate::tuning::{MIN_FIRST_WINDOW, MIN_STREAM_AGE, look_ahead, push_window};
+use crate::tuning::{Headroom, MIN_FIRST_WINDOW, MIN_STREAM_AGE, look_ahead, push_window};
 
 /// An earned window is at least the reader's credit divided by this.
 ///
@@ -84,7 +84,13 @@ impl EarnedWindow {
     ///
     /// The *leader* is the stream that is furthest ahead. It gets all of its credit, so that one
     /// reader finishes early even on a slow link, and can serve the others.
-    pub(super) fn bytes(&self, latest: &Request, is_leader: bool, now: Timestamp) -> usize {
+    pub(super) fn bytes(
+        &self,
+        latest: &Request,
+        is_leader: bool,
+        headroom: Headroom,
+        now: Timestamp,
+    ) -> usize {
         if self.confirmed == 0 {
             return self.first;
         }
@@ -96,8 +102,11 @@ impl EarnedWindow {
         // A reader that pulls may be about to switch to a nearer source, which would waste whatever
         // is in flight.
         let may_exceed_credit = self.is_pushed && is_multiplexed;
-        let max =
-            if may_exceed_credit { credit.max(push_window(round_trip, true)) } else { credit };
+        let max = if may_exceed_credit {
+            credit.max(push_window(round_trip, true, headroom))
+        } else {
+            credit
+        };
 
         self.earned(round_trip, now).clamp(min, max)
     }

@@ -170,9 +170,9 @@ fn a_receipt_shows_whether_its_reader_is_fast_and_wants_pushes() {
 
 #[test]
 fn very_large_replies_and_those_over_datagrams_need_a_slot_from_the_start() {
-    assert!(Uplink::new(LINK).is_light(MAX_LIGHT_LEN));
-    assert!(!Uplink::new(LINK).is_light(MAX_LIGHT_LEN + 1));
-    assert!(!Uplink::new(LinkLimits::default()).is_light(MAX_GOSSIPED_LEN + 1));
+    assert!(Uplink::new(LINK, Headroom::NONE).is_light(MAX_LIGHT_LEN));
+    assert!(!Uplink::new(LINK, Headroom::NONE).is_light(MAX_LIGHT_LEN + 1));
+    assert!(!Uplink::new(LinkLimits::default(), Headroom::NONE).is_light(MAX_GOSSIPED_LEN + 1));
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn push() -> Request {
 fn earned(request: &Request, len: usize, millis: i64) -> usize {
     let mut window = EarnedWindow::open(request, 0, false, Timestamp::ZERO);
     window.confirm(len);
-    window.bytes(request, false, Timestamp::from_millis(millis))
+    window.bytes(request, false, Headroom::NONE, Timestamp::from_millis(millis))
 }
 
 #[test]
@@ -54,6 +54,21 @@ fn only_a_pushed_stream_on_a_long_multiplexed_path_exceeds_its_credit() {
 }
 
 #[test]
+fn headroom_raises_only_the_window_of_a_pushed_stream_on_a_multiplexed_path() {
+    let max_window = |request: Request, push_bytes_per_second| {
+        let mut window = EarnedWindow::open(&request, 0, false, Timestamp::ZERO);
+        window.confirm(usize::MAX);
+        window.bytes(&request, false, Headroom::of(push_bytes_per_second), Timestamp::ZERO)
+    };
+
+    let windows = [1 << 10, 128 << 10, 4 << 20, u64::MAX].map(|rate| max_window(push(), rate));
+    assert_eq!(windows, [128 << 10, 256 << 10, 2 << 20, 2 << 20]);
+
+    let over_tcp = Request { is_multiplexed: false, ..push() };
+    assert_eq!([pull(), over_tcp].map(|request| max_window(request, 4 << 20)), [MIN_CREDIT; 2]);
+}
+
+#[test]
 fn a_window_stays_large_enough_for_its_reader_to_confirm_it() {
     let generous = Request { window: Window::new(80_000), ..pull() };
     assert_eq!(earned(&generous, 1, 5_000), 20_000);
@@ -67,6 +82,6 @@ fn the_leader_gets_all_credit_that_its_reader_has_granted() {
         assert_eq!(window.first(), first);
 
         window.confirm(1);
-        assert_eq!(window.bytes(&request, true, later), MIN_CREDIT);
+        assert_eq!(window.bytes(&request, true, Headroom::NONE, later), MIN_CREDIT);
     }
 }

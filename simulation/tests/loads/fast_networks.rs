@@ -1,0 +1,99 @@
+//! Nodes whose `push_bytes_per_second` is far above the default (rule N7).
+
+use chitchat_simulation::quick_or_full;
+
+use crate::run::{SEEDS, measure};
+use crate::table::Row;
+
+const QUIC: &str = "conn quic";
+const TCP: &str = "conn";
+const UDP: &str = "";
+
+fn row(line: &str) -> Row {
+    measure(line, quick_or_full(&SEEDS[..1], &SEEDS[..]))
+}
+
+/// Asserts that the median latency is at most `factor` times that of the baseline, and that there
+/// is no false positive.
+fn assert_latency(measured: &Row, factor: f64, baseline: &Row) {
+    let is_fast_enough = measured.figure("median") <= baseline.figure("median") * factor;
+    assert!(is_fast_enough && measured.figure("false deaths") == 0.0, "\n{measured}\n{baseline}");
+}
+
+#[test]
+fn frequent_writes_are_as_fast_as_rare_ones_on_every_transport() {
+    for transport in [QUIC, TCP, UDP] {
+        let at = |rate| row(&format!("{transport} nodes=10 fast=10 warm=2 secs=1 rate={rate}"));
+        assert_latency(&at(quick_or_full(125, 400)), 1.5, &at(25));
+    }
+}
+
+#[test]
+fn nodes_with_the_default_are_not_slowed_down_by_the_others() {
+    let loads = [
+        "conn quic rate=150",
+        "rate=150",
+        "conn quic rate=400 rtt=50",
+        // The nodes with the default run out of budget as relays.
+        "conn rate=400 size=1000",
+    ];
+
+    for load in quick_or_full(&loads[..1], &loads) {
+        for fast in quick_or_full(&[8][..], &[8, 15]) {
+            // The measured writes are those of the nodes that batch them.
+            let line = format!("{load} nodes=16 writers={fast} rare=10 warm=2 secs=2");
+            assert_latency(&row(&format!("{line} fast={fast}")), 1.1, &row(&line));
+        }
+    }
+}
+
+#[test]
+fn hosts_that_cannot_keep_up_batch_as_they_would_with_the_default() {
+    let line = format!("conn nodes=8 rate=320 share=50 warm=6 secs={}", quick_or_full(3, 60));
+    assert_latency(&row(&format!("{line} fast=8")), 1.25, &row(&line));
+}
+
+#[test]
+fn frequent_writes_recover_from_cpu_starvation() {
+    let load = "conn nodes=5 fast=5 rate=200";
+    let starved = format!("{load} secs=0 > warm=7 share=60");
+
+    let undisturbed = row(&format!("{load} secs=1"));
+    assert!(row(&format!("{starved} secs=1")).figure("median") > 50.0, "the hosts keep up");
+    assert_latency(&row(&format!("{starved} > warm=60 secs=1")), 1.5, &undisturbed);
+}
+
+#[test]
+fn one_member_that_cannot_keep_up_is_not_marked_dead_and_delays_no_other() {
+    for trouble in ["conn odd_share=200", "conn odd_in_kbit=128", "odd_in_kbit=128"] {
+        let secs = quick_or_full(5, 30);
+        let line = format!("{trouble} nodes=10 odd=1 rate=200 warm=2 secs={secs}");
+        assert_latency(&row(&format!("{line} fast=10")), 1.0, &row(&line));
+    }
+}
+
+const LARGE_WRITES: &str = "nodes=8 writers=1 rate=1 rtt=50 size=60000";
+
+#[test]
+fn a_warm_large_write_needs_no_confirmation_over_quic() {
+    let measured = row(&format!("{QUIC} {LARGE_WRITES} fast=8"));
+    assert!(measured.figure("median") < 50.0, "{measured}");
+}
+
+#[test]
+fn a_first_large_write_starts_as_slowly_as_with_the_default() {
+    let line = format!("{QUIC} {LARGE_WRITES} first writer_kbit=256 queue=12000");
+    assert_latency(&row(&format!("{line} fast=8")), 1.1, &row(&line));
+}
+
+/// Over TCP, heartbeats would wait behind larger windows, and UDP has no congestion control.
+#[test]
+fn large_writes_over_tcp_and_udp_keep_their_limits() {
+    for transport in [TCP, UDP] {
+        for phase in ["", "> writer_kbit=1000 queue=2000 warm=0 rate=0.1 secs=8"] {
+            let with = |fast| row(&format!("{transport} {LARGE_WRITES} fast={fast} {phase}"));
+            let (raised, default) = (with(8), with(0));
+            assert_eq!(raised.figures, default.figures, "\n{raised}\n{default}");
+        }
+    }
+}
