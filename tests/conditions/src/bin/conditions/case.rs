@@ -28,6 +28,10 @@ pub(crate) struct Case {
     pub(crate) seeds: u64,
     pub(crate) nodes: usize,
     pub(crate) has_sites: bool,
+    /// The number of nodes, from the first, that are tuned for a fast network.
+    pub(crate) fast_nodes: usize,
+    /// The setting `push_delay` of all nodes, unless it is the default.
+    pub(crate) push_delay: Option<Duration>,
 
     round_trip_ms: f64,
     mbit: f64,
@@ -102,6 +106,8 @@ impl Case {
             ("sites", "") => self.has_sites = true,
             ("seeds", value) => self.seeds = number(value, 2.0, 1_000.0)?,
             ("nodes", value) => self.nodes = number(value, 2.0, 250.0)?,
+            ("fast", value) => self.fast_nodes = number(value, 0.0, 250.0)?,
+            ("push_delay", value) => self.push_delay = Some(ms(number(value, 1.0, 1_000.0)?)),
             ("rtt", value) => self.round_trip_ms = number(value, 0.0, 10_000.0)?,
             ("mbit", value) => self.mbit = number(value, 0.001, 100_000.0)?,
             ("queue", value) => self.queue_ms = number(value, 0.0, 60_000.0)?,
@@ -138,6 +144,8 @@ impl FromStr for Case {
             seeds: 4,
             nodes: 8,
             has_sites: false,
+            fast_nodes: 0,
+            push_delay: None,
             round_trip_ms: 50.0,
             mbit: 100.0,
             queue_ms: 100.0,

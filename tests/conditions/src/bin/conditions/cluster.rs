@@ -10,6 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::case::{Case, SITE_ROUND_TRIPS};
 
+/// The `push_bytes_per_second` that the manual recommends for fast networks.
+const FAST_PUSH_RATE: u64 = 4 << 20;
+
 /// What one process has seen.
 #[derive(Debug, Default)]
 struct Record {
@@ -31,7 +34,7 @@ struct Process {
 pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) hosts: Vec<Host>,
-    has_sites: bool,
+    case: Case,
     /// The current process of each host.
     current: Vec<Process>,
     stopped: Vec<Process>,
@@ -51,7 +54,7 @@ impl Cluster {
         Self {
             network,
             hosts: Vec::new(),
-            has_sites: case.has_sites,
+            case: case.clone(),
             current: Vec::new(),
             stopped: Vec::new(),
         }
@@ -61,7 +64,7 @@ impl Cluster {
     pub(crate) fn add_node(&mut self) {
         let index = self.hosts.len();
         let host = self.network.add_host();
-        if self.has_sites {
+        if self.case.has_sites {
             host.set_site(index % SITE_ROUND_TRIPS.len());
         }
         self.hosts.push(host);
@@ -72,7 +75,15 @@ impl Cluster {
 
     fn start(&self, index: usize, counts_from: Option<Instant>) -> Process {
         let seeds = self.hosts.iter().take(2).map(Host::addr);
-        let node = self.hosts[index].spawn(&node_id(index), |config| config.seeds(seeds));
+        let node = self.hosts[index].spawn(&node_id(index), |mut config| {
+            if index < self.case.fast_nodes {
+                config = config.push_bytes_per_second(FAST_PUSH_RATE);
+            }
+            if let Some(delay) = self.case.push_delay {
+                config = config.push_delay(delay);
+            }
+            config.seeds(seeds)
+        });
 
         let record = Arc::default();
         tokio::spawn(follow(node.events().1, Arc::clone(&record)));
