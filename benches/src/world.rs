@@ -49,6 +49,7 @@ pub(crate) struct World<S: Subject> {
     /// `None`: the library's default.
     gossip_interval: Option<Duration>,
     push_fanout: Option<usize>,
+    push_bytes_per_second: Option<u64>,
     secret: Option<String>,
     kind: TransportKind,
     subject: PhantomData<S>,
@@ -93,6 +94,7 @@ impl<S: Subject> World<S> {
             is_virtual,
             gossip_interval,
             push_fanout: common.push_fanout.map(usize::from),
+            push_bytes_per_second: common.push_bytes_per_second,
             secret: common.secret.then(chitchat::tls::generate_secret).transpose()?,
             kind,
             subject: PhantomData,
@@ -176,6 +178,7 @@ impl<S: Subject> World<S> {
             cluster_size,
             interval: self.gossip_interval,
             push_fanout: self.push_fanout,
+            push_bytes_per_second: self.push_bytes_per_second,
             secret: self.secret.clone(),
             max_message_len: self.max_message_len,
             key_values,

@@ -28,10 +28,9 @@ use args::{Args, KEY_LEN, USAGE};
 
 /// How long the cluster is idle before the first write, as in `churn`.
 const REST: Duration = Duration::from_secs(6);
-/// Writes before the measurement let the tree of the topic settle.
-const WARM_UP: Duration = Duration::from_secs(5);
-/// Time for the last writes to spread, as in `churn` with an interval of 500 ms.
+/// The maximum time for the last writes to spread, as in `churn` with an interval of 500 ms.
 const COOL_DOWN: Duration = Duration::from_millis(7_500);
+const POLL: Duration = Duration::from_millis(10);
 
 struct Write {
     at: Instant,
@@ -68,6 +67,7 @@ async fn main() -> anyhow::Result<()> {
     delay_line::enter(args.round_trip, args.loss)?;
     let Args { nodes: count, length, .. } = args;
 
+    let started_at = Instant::now();
     let book = Book::default();
     let addresses = MemoryLookup::new();
     let mut nodes: Vec<Node> = Vec::new();
@@ -76,41 +76,44 @@ async fn main() -> anyhow::Result<()> {
         nodes.push(start(&args, seed, &addresses, &book).await?);
         sleep(Duration::from_millis(50)).await;
     }
-    sleep(REST).await;
+    sleep_until(args.start_after.map_or(Instant::now() + REST, |time| started_at + time)).await;
 
-    if args.warms_up {
-        // As in `churn`, each node has written before, which opens its congestion windows.
-        let period = Duration::try_from_secs_f64(args.rate.recip()).unwrap_or_default();
-        write(&nodes, &args, WARM_UP.max(period), &book).await?;
-    }
+    write(&nodes, &args, args.warm_up(), args.settle, &book).await?;
 
     let first = book.with(|writes| writes.len());
     let cpu_before = cpu_ms();
     let bytes_before = loopback_bytes()?;
-    write(&nodes, &args, length, &book).await?;
+    write(&nodes, &args, length, Duration::ZERO, &book).await?;
     let node_seconds = count as f64 * length.as_secs_f64();
     let cpu = (cpu_ms() - cpu_before) / node_seconds;
     let bytes = (loopback_bytes()? - bytes_before) / node_seconds;
-    sleep(COOL_DOWN).await;
+
+    let deadline = Instant::now() + COOL_DOWN;
+    let is_spreading = |write: &Write| write.latency(count).is_none();
+    while Instant::now() < deadline && book.with(|writes| writes[first..].iter().any(is_spreading))
+    {
+        sleep(POLL).await;
+    }
 
     let written = book.with(|writes| writes.len() - first);
     let mut delays: Vec<Duration> = book
         .with(|writes| writes[first..].iter().filter_map(|write| write.latency(count)).collect());
     delays.sort();
-    let percentile = |share: usize| millis(delays.get(delays.len() * share / 100).copied());
     // This write finds all paths cold, whether or not it belongs to a warm-up.
     let first_latency = book.with(|writes| writes.first()?.latency(count));
 
-    println!(
-        "iroh-gossip, {count} nodes: {cpu:.2} ms/s and {bytes:.0} bytes/s per node; {} of {written} \
-         writes seen by all, median {:.1} ms, 99 % {:.1} ms, slowest {:.1} ms, \
-         first write {:.1} ms",
-        delays.len(),
-        percentile(50),
-        percentile(99),
-        millis(delays.last().copied()),
-        millis(first_latency),
-    );
+    // These are the names that `churn --json` uses.
+    let figures = [
+        ("cpu_ms_per_node_s", Some(cpu)),
+        ("wire_bytes_per_node_s", Some(bytes)),
+        ("writes", Some(written as f64)),
+        ("writes_seen_by_all", Some(delays.len() as f64)),
+        ("ms_until_all_saw_first", first_latency.map(millis)),
+        ("ms_until_all_saw_p50", median(&delays).map(millis)),
+        ("ms_until_all_saw_max", delays.last().copied().map(millis)),
+    ];
+    println!("{{{}}}", figures.map(|(name, figure)| json_field(name, figure)).join(","));
+
     // Closing all endpoints in order would take long.
     std::process::exit(0)
 }
@@ -122,12 +125,14 @@ async fn start(
     book: &Book,
 ) -> anyhow::Result<Node> {
     let builder = Endpoint::builder(presets::Minimal).relay_mode(RelayMode::Disabled);
+    let builder = builder.transport_config(args.quic());
     let endpoint = builder.clear_ip_transports().bind_addr("127.0.0.1:0")?.bind().await?;
     let id = endpoint.id();
     endpoint.address_lookup()?.add(addresses.clone());
     addresses.add_endpoint_info(EndpointAddr::new(id).with_ip_addr(endpoint.bound_sockets()[0]));
     let gossip = Gossip::builder()
         .max_message_size(DEFAULT_MAX_MESSAGE_SIZE + args.value_len)
+        .membership_config(args.hyparview())
         .broadcast_config(args.plumtree())
         .spawn(endpoint.clone());
     let router = Router::builder(endpoint).accept(iroh_gossip::ALPN, gossip.clone()).spawn();
@@ -154,20 +159,31 @@ async fn read(mut events: GossipReceiver, book: Book) {
     }
 }
 
-/// Each node writes `args.rate` times per second, with a phase of its own.
-async fn write(nodes: &[Node], args: &Args, length: Duration, book: &Book) -> anyhow::Result<()> {
+/// Each node writes `args.rate` times per second, with a phase of its own. Writes that are due
+/// within `settle` of the first one wait until then.
+async fn write(
+    nodes: &[Node],
+    args: &Args,
+    length: Duration,
+    settle: Duration,
+    book: &Book,
+) -> anyhow::Result<()> {
     let begin = Instant::now();
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let mut schedule = Vec::new();
     for index in 0..nodes.len() {
-        let phase = hasher.hash_one(index) as f64 / u64::MAX as f64;
+        let phase = hasher.hash_one((args.seed, index)) as f64 / u64::MAX as f64;
         let times = (0..).map(|turn| (f64::from(turn) + phase) / args.rate);
         let times = times.take_while(|seconds| *seconds < length.as_secs_f64());
         schedule.extend(times.map(|seconds| (Duration::from_secs_f64(seconds), index)));
     }
     schedule.sort();
+
+    let mut settled_at = None;
     for (offset, index) in schedule {
-        sleep_until(begin + offset).await;
+        sleep_until(settled_at.unwrap_or(begin).max(begin + offset)).await;
+        settled_at.get_or_insert(Instant::now() + settle);
+
         // Nothing compresses the message, so its value need not be random.
         let mut message = vec![b'v'; KEY_LEN + args.value_len];
         let at = Instant::now();
@@ -182,8 +198,20 @@ async fn write(nodes: &[Node], args: &Args, length: Duration, book: &Book) -> an
     Ok(())
 }
 
-fn millis(latency: Option<Duration>) -> f64 {
-    latency.map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3)
+fn median(sorted: &[Duration]) -> Option<Duration> {
+    let last = sorted.len().checked_sub(1)?;
+    Some((sorted[last / 2] + sorted[last.div_ceil(2)]) / 2)
+}
+
+fn millis(latency: Duration) -> f64 {
+    latency.as_secs_f64() * 1e3
+}
+
+fn json_field(name: &str, figure: Option<f64>) -> String {
+    match figure.filter(|figure| figure.is_finite()) {
+        Some(figure) => format!("\"{name}\":{}", (figure * 1e3).round() / 1e3),
+        None => format!("\"{name}\":null"),
+    }
 }
 
 fn cpu_ms() -> f64 {

@@ -93,6 +93,16 @@ pub(crate) struct Churn {
     #[arg(long, default_value_t = 0.0, value_parser = share)]
     pub(crate) loss: f64,
 
+    /// Seconds from the start of the first node to the first write. [default: 6 s after the cluster
+    /// has formed]
+    #[arg(long, value_name = "S")]
+    pub(crate) start_after: Option<u32>,
+
+    /// Seconds of writes before the measurement. [default: five intervals, and until every node
+    /// has written]
+    #[arg(long, value_name = "S", conflicts_with = "no_warm_up")]
+    pub(crate) warm_up: Option<u32>,
+
     /// Measure from the first write, instead of letting every node write first.
     #[arg(long)]
     pub(crate) no_warm_up: bool,

@@ -102,6 +102,11 @@ pub(crate) struct Common {
     #[arg(long, value_name = "PEERS", value_parser = clap::value_parser!(u8).range(0..=16))]
     pub(crate) push_fanout: Option<u8>,
 
+    /// The setting `push_bytes_per_second`. Does not apply to other libraries. [default: the
+    /// library's]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1_024..))]
+    pub(crate) push_bytes_per_second: Option<u64>,
+
     /// Secure QUIC and TLS with a shared secret, instead of a CA.
     #[arg(long)]
     pub(crate) secret: bool,
@@ -430,6 +435,8 @@ mod tests {
             "churn --writes NaN",
             "churn --value-bytes 19",
             "churn --batch 0",
+            "churn --push-bytes-per-second 1023",
+            "churn --warm-up 2 --no-warm-up",
             "churn --round-trip 2001",
             "churn --loss 1",
             "slow-link --kbits 0",

@@ -53,6 +53,8 @@ pub(crate) struct NodeSpec {
     pub(crate) interval: Option<Duration>,
     /// Of the library of this workspace; `None`: its default.
     pub(crate) push_fanout: Option<usize>,
+    /// Of the library of this workspace; `None`: its default.
+    pub(crate) push_bytes_per_second: Option<u64>,
     /// A shared secret for QUIC and TLS; `None`: a certificate of the network's CA.
     pub(crate) secret: Option<String>,
     /// The longest message of this library in the memory network, in bytes.

@@ -315,6 +315,7 @@ impl<const COMPRESSED: bool> FaultyCluster for Cluster<COMPRESSED> {
                 cluster_size: nodes,
                 interval: Some(interval),
                 push_fanout: None,
+                push_bytes_per_second: None,
                 secret: None,
                 max_message_len: MAX_DATAGRAM,
                 key_values: Vec::new(),

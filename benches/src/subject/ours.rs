@@ -72,6 +72,10 @@ impl Subject for Ours {
             Some(peers) => builder.push_fanout(peers),
             None => builder,
         };
+        let builder = match spec.push_bytes_per_second {
+            Some(bytes) => builder.push_bytes_per_second(bytes),
+            None => builder,
+        };
         let builder = match spec.interval {
             Some(interval) => builder.gossip_interval(interval),
             None => builder,

@@ -25,6 +25,7 @@ pub(crate) fn broadcast(args: &Broadcasts, transport: TransportKind) -> anyhow::
         transport: vec![transport],
         interval: Some(500),
         push_fanout: None,
+        push_bytes_per_second: None,
         secret: false,
         seed: args.seed,
         json: args.json,

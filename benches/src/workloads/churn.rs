@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::args::Churn;
 use crate::delay_line;
@@ -14,7 +14,7 @@ use crate::report::{Line, quantile};
 use crate::subject::{KeyValueStore, TransportKind};
 use crate::workloads::cost_per_node;
 use crate::workloads::steady::settled;
-use crate::world::{PREFIX, World};
+use crate::world::{POLL, PREFIX, World};
 
 /// Each value starts with a label of this length: `w`, and the number of its write.
 const LABEL_LEN: usize = 20;
@@ -81,6 +81,7 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     line.count("round_trip_ms", args.round_trip);
     line.figure("loss_percent", args.loss * 100.0);
     let resident_before = resident();
+    let launched_at = std::time::Instant::now();
     let mut world = settled::<S>(&args.common, nodes, args.keys as usize)?;
 
     let book = Arc::new(Book::default());
@@ -100,17 +101,25 @@ pub(crate) fn churn<S: KeyValueStore>(args: &Churn) -> anyhow::Result<Line> {
     let world = world;
     let length = world.interval * args.rounds;
 
-    world.pass(REST);
+    let seconds = |count: u32| Duration::from_secs(count.into());
+    let rest_until = |time| seconds(time).saturating_sub(launched_at.elapsed());
+    world.pass(args.start_after.map_or(REST, rest_until));
+
     if !args.no_warm_up {
-        world.run(write(&world, &book, args, period, &phases, world.interval * 5));
+        let warm_up = args.warm_up.map_or(period.max(world.interval * 5), seconds);
+        world.run(write(&world, &book, args, period, &phases, warm_up));
     }
     let warm_up_writes = book.len();
 
     let cost = world.cost_of(|world| world.run(write(world, &book, args, period, &phases, length)));
-    // The last writes are still spreading.
-    world.pass(world.interval * 15);
 
+    // The last writes are still spreading. One that is overwritten first never reaches all nodes.
     let arrivals = (nodes - 1) * args.batch as usize;
+    let has_spread = |write: &Write| write.latency(arrivals).is_some();
+    let _ = world.until(POLL, world.interval * 15, async |_| {
+        book.with(|writes| writes[warm_up_writes..].iter().all(has_spread))
+    });
+
     let mut taken: Vec<f64> = book.with(|writes| {
         let latencies = writes[warm_up_writes..].iter().filter_map(|write| write.latency(arrivals));
         latencies.map(|latency| latency.div_duration_f64(world.interval)).collect()
@@ -154,15 +163,14 @@ async fn write<S: KeyValueStore>(
     let begin = Instant::now();
     let mut rng = StdRng::seed_from_u64(args.common.seed ^ book.len() as u64);
     let batch_len = args.batch as usize;
-    let mut tick = interval(period);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Burst);
     for turn in 0.. {
-        let at = tick.tick().await;
-        if begin.elapsed() >= length {
-            return;
-        }
         for (phase, index) in &order {
-            sleep((at + *phase).saturating_duration_since(Instant::now())).await;
+            let due = period * turn as u32 + *phase;
+            sleep_until(begin + due.min(length)).await;
+            if due >= length {
+                return;
+            }
+
             let label = format!("w{:019}", book.len());
             let entry = |offset| {
                 let key = World::<S>::key((turn * batch_len + offset) % args.keys as usize);

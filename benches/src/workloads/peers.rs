@@ -50,15 +50,12 @@ pub(crate) fn peers<S: Subject>(args: &Peers) -> anyhow::Result<Line> {
     }
     let crashed = crashes::<S>(args)?;
 
-    starts.seconds.sort_by(f64::total_cmp);
-    line.figure("all see all after all start at once (s)", quantile(&starts.seconds, 0.5));
-    line.figure("the same: fastest start (s)", quantile(&starts.seconds, 0.0));
-    line.figure("the same: slowest start (s)", quantile(&starts.seconds, 1.0));
+    median_and_range(&mut line, "all see all after all start at once (s)", starts.seconds);
     line.figure("the same: CPU time per node (ms)", per_node(median(starts.cpu_ms)));
     line.figure("a write: seen by a peer (s)", median(arrivals.at_each));
-    line.figure("a write: seen by all (s)", median(arrivals.at_all));
-    line.figure("a crash: listed as dead by all (s)", median(crashed));
-    line.figure("a silent host: listed as dead by all (s)", median(silent));
+    median_and_range(&mut line, "a write: seen by all (s)", arrivals.at_all);
+    median_and_range(&mut line, "a crash: listed as dead by all (s)", crashed);
+    median_and_range(&mut line, "a silent host: listed as dead by all (s)", silent);
     let (bytes, packets) =
         wire.map_or((f64::NAN, f64::NAN), |wire| (wire.bytes as f64, wire.packets as f64));
     line.figure("idle: traffic per node (bytes/s)", per_node(bytes) / seconds);
@@ -74,6 +71,13 @@ pub(crate) fn peers<S: Subject>(args: &Peers) -> anyhow::Result<Line> {
         others.unwrap_or(f64::NAN) * 100.0,
     );
     Ok(line)
+}
+
+fn median_and_range(line: &mut Line, name: &str, mut figures: Vec<f64>) {
+    figures.sort_by(f64::total_cmp);
+    line.figure(name, quantile(&figures, 0.5));
+    line.figure(&format!("{name}, minimum"), quantile(&figures, 0.0));
+    line.figure(&format!("{name}, maximum"), quantile(&figures, 1.0));
 }
 
 fn median(mut figures: Vec<f64>) -> f64 {
