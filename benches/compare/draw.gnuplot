@@ -13,7 +13,7 @@ set ytics nomirror ("30 ms" 30, "100 ms" 100, "300 ms" 300, "1 s" 1000, "3 s" 30
 set xlabel "value size"
 set border 3 linecolor "#666666"
 set grid ytics linetype 1 linecolor "#e5e5e5"
-set key at screen 0.5, 0.01 center bottom horizontal maxrows 2 Left reverse samplen 2
+set key at screen 0.5, 0.01 center bottom vertical maxrows 2 Left reverse samplen 2
 set style data yerrorlines
 set pointsize 0.6
 
