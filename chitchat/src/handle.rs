@@ -644,11 +644,22 @@ impl ChitchatHandle {
     /// to them until you call [`shutdown`](Self::shutdown).
     ///
     /// This method is cancel-safe: once polled, the leave continues even if the future is dropped.
+    /// Calling it again returns the same outcome, even after a shutdown.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Closed`] if the node has stopped.
+    /// Returns [`Error::Closed`] if the node stopped before a leave had finished.
     pub async fn leave(&self) -> Result<LeaveOutcome, Error> {
+        if let Err(reason) = self.start_leave() {
+            let earlier_outcome = self.shared().progress.borrow().left;
+            return earlier_outcome.ok_or(Error::Closed { reason });
+        }
+
+        self.wait_for(|progress| progress.left).await
+    }
+
+    /// Starts a leave unless one has begun already, or returns why the node has stopped.
+    fn start_leave(&self) -> Result<(), CloseReason> {
         self.flush_deferred(|_| true);
         let shared = self.shared();
 
@@ -661,8 +672,8 @@ impl ChitchatHandle {
         }
 
         // There are messages to send now.
-        self.shared().wake.notify_one();
-        self.wait_for(|progress| progress.left).await
+        shared.wake.notify_one();
+        Ok(())
     }
 
     /// Removes a node that is dead or has left from the whole cluster, along with its keys.

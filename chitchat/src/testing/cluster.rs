@@ -259,7 +259,7 @@ impl<A> Cluster<A> {
                 self.step(Instant::now() + self.setup.pace).await;
             }
 
-            let outcome = run.handle.leave().await.ok();
+            let outcome = if run.handle.is_closed() { None } else { run.handle.leave().await.ok() };
             // This fails only if the node has already stopped.
             let _ = run.handle.shutdown().await;
             self.check();

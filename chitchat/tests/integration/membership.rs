@@ -159,7 +159,16 @@ async fn a_leave_is_confirmed_and_seen_within_two_rounds() {
             .await;
     }
     assert!(start.elapsed() <= INTERVAL * 2, "{:?}", start.elapsed());
-    assert_eq!(leaver.leave().await.ok(), None, "it is closed");
+    assert_eq!(leaver.leave().await, Ok(outcome), "a stopped node repeats the outcome");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_stopped_without_a_leave_cannot_leave() {
+    let node = spawn_at(&MemoryNetwork::new(1), "10.0.0.1", virtual_node("a")).await;
+    node.shutdown().await.unwrap();
+
+    let closed = chitchat::Error::Closed { reason: chitchat::CloseReason::Shutdown };
+    assert_eq!(node.leave().await, Err(closed));
 }
 
 #[tokio::test(start_paused = true)]

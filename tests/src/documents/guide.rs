@@ -1,8 +1,15 @@
-//! The guide is also a page of rustdoc, where links to other files would lead nowhere.
+//! Checks the links of the guide, and runs its steps for a shutdown.
+
+#[path = "../../../examples/sharded_store/drain.rs"]
+mod drain;
+
+use chitchat::ChitchatConfig;
+use chitchat::transport::memory::MemoryNetwork;
 
 const GUIDE: &str = include_str!("../../../docs/guide.md");
 const MODULE: &str = include_str!("../../../chitchat/src/guide.rs");
 
+/// The guide is also a page of rustdoc, where links to other files would lead nowhere.
 #[test]
 fn every_link_of_the_guide_has_a_target_in_rustdoc() {
     for target in GUIDE.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
@@ -16,5 +23,18 @@ fn every_link_of_the_guide_has_a_target_in_rustdoc() {
     assert!(!names.is_empty());
     for name in names {
         assert!(MODULE.contains(name), "chitchat/src/guide.rs does not define {name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_steps_for_a_shutdown_can_be_repeated() {
+    let config = ChitchatConfig::builder("c", "n").listen(["10.0.0.1:0"]).tokio_clock();
+    let config = config.initial_key_values([("endpoint", "ready")]).build().expect("valid");
+    let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.expect("a node");
+
+    for run in 1..=2 {
+        assert_eq!(drain::drain_and_leave(&node, async {}).await, Ok(()), "run {run}");
+        assert!(node.is_closed());
+        assert_eq!(node.get("endpoint"), None);
     }
 }
