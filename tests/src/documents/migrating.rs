@@ -124,6 +124,17 @@ async fn what_was_read_under_the_lock_is_in_the_snapshot() {
 }
 
 #[tokio::test]
+async fn a_watcher_can_be_read_through_a_shared_reference() {
+    let (one, _two) = two_nodes(&MemoryNetwork::new(1)).await;
+    let mut watcher = one.watch(|snapshot| snapshot.self_state().map(|node| node.num_key_values()));
+    one.set("zone", "a").expect("a write");
+
+    let shared = &watcher;
+    assert_eq!(shared.clone().current(), Some(2));
+    assert_eq!(soon("the change, which is still unseen", watcher.changed()).await, Ok(Some(2)));
+}
+
+#[tokio::test]
 async fn what_was_written_and_followed_can_be_written_and_followed() {
     let network = MemoryNetwork::new(2);
     let (one, two) = two_nodes(&network).await;
