@@ -31,9 +31,12 @@
 //! large write, however much later that comes.
 //!
 //! RFC 9002, sections 7.3.2 and 7.6, requires a response to every loss. We depart from it only while
-//! less than half of the window is in use. We then ignore a loss among fewer than four packets, and
-//! persistent congestion, which is an outage in which gossip has piled up. As soon as the window
-//! limits the sender, however small it is, every loss counts.
+//! less than half of the window is in use. We then ignore the loss of a packet that was sent in a
+//! flight of fewer than four, and persistent congestion, which is an outage in which gossip has piled
+//! up. As soon as the window limits the sender, however small it is, every loss counts.
+//!
+//! The price is that a window which real traffic has reduced only grows again with use. That follows
+//! a period in which the link was slow, or an outage during frequent writes.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -73,6 +76,7 @@ impl ControllerFactory for Congestion {
             latest_round_trip: Duration::ZERO,
             in_flight: 0,
             largest_flight: 0,
+            significant_flight_at: now,
             mtu,
             cubic: Arc::new(config).build(now, mtu),
         })
@@ -96,10 +100,17 @@ struct LenientCubic {
     in_flight: u64,
     /// The maximum of `in_flight` since the last congestion event.
     largest_flight: u64,
+    /// When a packet was last sent in a flight whose losses count. By the time that they are
+    /// detected, the rest of it has been acknowledged.
+    significant_flight_at: Instant,
     mtu: u16,
 }
 
 impl LenientCubic {
+    fn is_underutilized(&self) -> bool {
+        self.in_flight < self.window() / 2
+    }
+
     /// Returns whether slow start continues although no more data is waiting.
     fn may_grow(&self) -> bool {
         let threshold = self.metrics().ssthresh.unwrap_or(u64::MAX);
@@ -122,20 +133,24 @@ impl Controller for LenientCubic {
 
         self.in_flight = self.in_flight.saturating_add(bytes);
         self.largest_flight = self.largest_flight.max(self.in_flight);
+
+        let is_small_flight = self.in_flight < SIGNIFICANT_PACKETS * u64::from(self.mtu);
+        if !is_small_flight || !self.is_underutilized() {
+            self.significant_flight_at = now;
+        }
+
         self.cubic.on_sent(now, bytes, packet);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
-        let is_underutilized = self.in_flight < self.window() / 2;
-        let is_outage = is_persistent && is_underutilized;
+        let is_outage = is_persistent && self.is_underutilized();
         if is_outage {
             // Its last packets are declared lost only after two more round trips.
             self.ignore_losses_until = now;
             return;
         }
 
-        let is_small_flight = self.in_flight < SIGNIFICANT_PACKETS * u64::from(self.mtu);
-        let is_gossip = is_underutilized && is_small_flight;
+        let is_gossip = sent > self.significant_flight_at;
         let is_excused = !is_persistent && sent <= self.ignore_losses_until;
         if is_gossip || is_excused {
             return;
@@ -227,23 +242,45 @@ mod tests {
             Self { controller, now }
         }
 
-        /// Sends a flight of this many packets, loses one, and returns the window in packets.
-        fn lose(&mut self, packets: u64, is_persistent: bool) -> u64 {
+        fn send(&mut self, packets: u64) -> Instant {
             self.now += SECOND;
-            let sent = self.now;
-            self.controller.on_end_acks(sent, 0, true, None);
-            self.controller.on_sent(sent, packets * MTU, 0);
+            self.acknowledge(0);
+            self.now += SECOND;
+            self.controller.on_sent(self.now, packets * MTU, 0);
+            self.now
+        }
 
+        fn acknowledge(&mut self, packets_left: u64) {
+            self.controller.on_end_acks(self.now, packets_left * MTU, true, None);
+        }
+
+        /// Loses the last packet of a flight, and returns the window in packets.
+        fn lose_last_of(&mut self, packets: u64) -> u64 {
+            let sent = self.send(packets);
+            for _ in 0..2 {
+                self.now += SECOND;
+                self.acknowledge(1);
+            }
+
+            self.controller.on_congestion_event(self.now, sent, false, MTU);
+            self.controller.window() / MTU
+        }
+
+        /// Loses a whole flight, and returns the window in packets.
+        fn lose_all_of(&mut self, packets: u64) -> u64 {
+            let sent = self.send(packets);
             self.now += SECOND;
-            self.controller.on_congestion_event(self.now, sent, is_persistent, MTU);
+            self.acknowledge(packets);
+
+            self.controller.on_congestion_event(self.now, sent, true, packets * MTU);
             self.controller.window() / MTU
         }
     }
 
     #[test]
     fn a_loss_counts_from_a_flight_of_four_packets() {
-        assert_eq!(Sender::new().lose(3, false), 32);
-        assert_eq!(Sender::new().lose(4, false), 22);
+        assert_eq!(Sender::new().lose_last_of(3), 32);
+        assert_eq!(Sender::new().lose_last_of(4), 22);
     }
 
     #[test]
@@ -252,7 +289,7 @@ mod tests {
 
         let mut window = INITIAL_PACKETS;
         for _ in 0..10 {
-            window = sender.lose(window, false);
+            window = sender.lose_last_of(window);
         }
 
         assert_eq!(window, 2);
@@ -260,14 +297,14 @@ mod tests {
 
     #[test]
     fn an_outage_counts_only_if_the_window_was_in_use() {
-        assert_eq!(Sender::new().lose(16, true), 2);
+        assert_eq!(Sender::new().lose_all_of(16), 2);
 
         let mut sender = Sender::new();
-        assert_eq!(sender.lose(15, true), 32);
+        assert_eq!(sender.lose_all_of(15), 32);
 
-        let sent_in_outage = sender.now - SECOND / 10;
+        let sent_in_outage = sender.now - SECOND;
         sender.controller.on_congestion_event(sender.now + SECOND, sent_in_outage, false, MTU);
         assert_eq!(sender.controller.window(), 32 * MTU);
-        assert_eq!(sender.lose(15, false), 22, "later losses count again");
+        assert_eq!(sender.lose_last_of(15), 22, "later losses count again");
     }
 }
