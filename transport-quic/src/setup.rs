@@ -60,7 +60,7 @@ const INCOMING_BUFFER_TOTAL: u64 = 4 << 20;
 #[derive(Debug)]
 pub(crate) struct Setup {
     idle_timeout: Duration,
-    /// Only the side that has dialled sends keep-alives.
+    /// Only the side that has dialled sends keep-alive packets.
     keep_alive: Option<Duration>,
 }
 
