@@ -59,7 +59,7 @@ pub(crate) struct Quic {
     /// Counts the bulk messages that are being sent: each of them holds a clone.
     pub(crate) long_messages: Arc<()>,
     /// `None` for the host's network.
-    network: Option<Arc<dyn VirtualNetwork>>,
+    pub(crate) network: Option<Arc<dyn VirtualNetwork>>,
     /// An MTU probe is running, or has just run. There is only one at a time.
     examines_mtu: AtomicBool,
     /// Empty when the transport has closed.
@@ -116,11 +116,6 @@ impl Quic {
             Some(network) => BoundSocket::new(network.bind(addr)?),
             None => BoundSocket::bind(addr, buffer_bytes),
         }
-    }
-
-    /// Returns a seed for random choices on a virtual network, and `None` on the host's.
-    pub(crate) fn next_seed(&self) -> Option<u64> {
-        self.network.as_ref().map(|network| network.next_seed())
     }
 
     pub(crate) fn set_listeners(&self, listeners: Vec<Listener>) {

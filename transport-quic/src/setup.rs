@@ -7,13 +7,14 @@ use chitchat_tls::Credentials;
 use chitchat_transport::connections::{ConnectionConfig, RejectionSlot};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
-use quinn_proto::RandomConnectionIdGenerator;
+use quinn_proto::{ConnectionIdGenerator, RandomConnectionIdGenerator};
 
 use crate::busy::ISSUED_ID_LEN;
 use crate::config::QuicConfig;
 use crate::congestion::Congestion;
 use crate::link::INITIAL_STREAMS;
 use crate::reset_key::ResetKey;
+use crate::socket::VirtualNetwork;
 
 /// The ALPN protocol. Clients with another protocol or version are rejected.
 const ALPN: &[u8] = b"chitchat/1";
@@ -129,17 +130,33 @@ impl Setup {
         Ok(Arc::new(QuicServerConfig::try_from(crypto).map_err(|_| NoCipherSuite)?))
     }
 
-    /// Returns the configuration of an endpoint. A `seed` makes quinn's random choices predictable,
-    /// so it is only for tests.
-    pub(crate) fn endpoint(&self, reset_key: Arc<ResetKey>, seed: Option<u64>) -> EndpointConfig {
+    /// Returns the configuration of an endpoint. On a virtual `network`, its random choices are
+    /// predictable.
+    pub(crate) fn endpoint(
+        &self,
+        reset_key: Arc<ResetKey>,
+        network: Option<Arc<dyn VirtualNetwork>>,
+    ) -> EndpointConfig {
         let mut config = EndpointConfig::new(reset_key);
-        config
-            .rng_seed(seed.map(|seed| std::array::from_fn(|index| seed.to_le_bytes()[index % 8])));
+        let seed = network.as_ref().map(|network| network.next_seed().to_le_bytes());
+        config.rng_seed(seed.map(|seed| std::array::from_fn(|index| seed[index % seed.len()])));
+
         // With quinn's default, this node would not recognise connection ids of its previous run.
         // Peers that use one would get no reset, and their messages would be lost until the
         // connection times out.
-        config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(ISSUED_ID_LEN)));
+        config.cid_generator(move || connection_ids(network.as_deref(), ISSUED_ID_LEN));
         config
+    }
+}
+
+/// Returns a generator of connection ids with `len` bytes.
+pub(crate) fn connection_ids(
+    network: Option<&dyn VirtualNetwork>,
+    len: usize,
+) -> Box<dyn ConnectionIdGenerator> {
+    match network {
+        Some(network) => network.connection_ids(len),
+        None => Box::new(RandomConnectionIdGenerator::new(len)),
     }
 }
 

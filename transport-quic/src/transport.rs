@@ -118,9 +118,9 @@ impl QuicTransport {
         let quic = hub.protocol.part();
         let server = Arc::new(quic.setup.server(&quic.tls.current()).map_err(config_error)?);
         let mut sender = ConnectionSender::start(Arc::clone(&hub))?;
-        if let Some(seed) = quic.next_seed() {
+        if let Some(network) = &quic.network {
             sender.__set_uses_host_network(false);
-            hub.connections().backoffs.__seed_jitter(seed);
+            hub.connections().backoffs.__seed_jitter(network.next_seed());
         }
 
         let mut listeners = Vec::new();
@@ -133,7 +133,7 @@ impl QuicTransport {
             let observer = Arc::new(Observer(Arc::downgrade(&hub)));
             let socket = Arc::new(SteadySocket::new(socket, observer, &quic.sockets));
             let endpoint = Endpoint::new_with_abstract_socket(
-                quic.setup.endpoint(Arc::new(reset_key), quic.next_seed()),
+                quic.setup.endpoint(Arc::new(reset_key), quic.network.clone()),
                 Some((*server).clone()),
                 socket.clone(),
                 quic.quinn_tasks.clone(),

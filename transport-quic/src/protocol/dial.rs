@@ -9,7 +9,6 @@ use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
 use quinn::{Endpoint, Side};
-use quinn_proto::{ConnectionIdGenerator as _, RandomConnectionIdGenerator};
 use tokio::time::Instant;
 
 use crate::busy::FIRST_ID_LEN;
@@ -17,7 +16,7 @@ use crate::ending::handshake_failed;
 use crate::protocol::{Observer, Quic, mtu, verify};
 use crate::quinn_tasks::guarded;
 use crate::reset_key::ResetKey;
-use crate::setup::NoCipherSuite;
+use crate::setup::{NoCipherSuite, connection_ids};
 use crate::socket::SteadySocket;
 
 /// No socket can reach the address.
@@ -70,7 +69,7 @@ async fn connect<P: Includes<Quic>>(
     let mut config = quic.setup.client(&credentials, &rejection, is_slow).map_err(dial_error)?;
 
     // Choose the first connection id here, so that a "busy" answer can be matched to this dial.
-    let first_id = RandomConnectionIdGenerator::new(FIRST_ID_LEN).generate_cid();
+    let first_id = connection_ids(quic.network.as_deref(), FIRST_ID_LEN).generate_cid();
     config.initial_dst_cid_provider(Arc::new(move || first_id));
     let failure = quic.dial_failure(first_id, addr);
 
@@ -111,7 +110,7 @@ fn spare_endpoint<P: Includes<Quic>>(
     let observer = Arc::new(Observer(Arc::downgrade(hub)));
     let socket = SteadySocket::new(bound, observer, &quic.sockets);
 
-    let config = quic.setup.endpoint(Arc::new(reset_key), quic.next_seed());
+    let config = quic.setup.endpoint(Arc::new(reset_key), quic.network.clone());
     Endpoint::new_with_abstract_socket(config, None, Arc::new(socket), quic.quinn_tasks.clone())
         .map_err(dial_error)
 }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use quinn::ConnectionIdGenerator;
 use quinn::udp::{RecvMeta, Transmit};
 
 /// Replaces the host's network, so that a test can reproduce a run exactly.
@@ -16,6 +17,10 @@ pub trait VirtualNetwork: Debug + Send + Sync + 'static {
 
     /// Returns a seed for random choices that affect the timing or the length of packets.
     fn next_seed(&self) -> u64;
+
+    /// Returns a generator of connection ids with `len` bytes. They decide whether a packet of an
+    /// abandoned handshake happens to look like a new client's.
+    fn connection_ids(&self, len: usize) -> Box<dyn ConnectionIdGenerator>;
 }
 
 /// A UDP socket that reports every error. The provided methods suit one whose sends never block.

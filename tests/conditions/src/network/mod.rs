@@ -4,6 +4,7 @@
 //! downlink. Each link has its own random numbers, so traffic on one does not change the losses on
 //! another.
 
+mod ids;
 mod socket;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,6 +15,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use chitchat::quic::__internal::{RawSocket, VirtualNetwork};
+use quinn::ConnectionIdGenerator;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Notify;
@@ -22,6 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::host::Host;
 use crate::link::{Lane, LinkProfile};
+use crate::network::ids::SeededIds;
 
 pub use socket::Socket;
 
@@ -60,7 +63,7 @@ pub(crate) struct State {
     distances: BTreeMap<[usize; 2], Duration>,
     /// By due time, and then in the order of sending.
     in_flight: BTreeMap<(Instant, u64), Packet>,
-    /// Numbers the packets and the sockets.
+    /// Numbers packets, sockets and generators of connection ids.
     next_id: u64,
     bytes_sent: u64,
 }
@@ -196,6 +199,10 @@ impl VirtualNetwork for Access {
 
     fn next_seed(&self) -> u64 {
         self.0.state().next_seed()
+    }
+
+    fn connection_ids(&self, len: usize) -> Box<dyn ConnectionIdGenerator> {
+        Box::new(SeededIds::new(self.0.state().take_id(), len))
     }
 }
 
