@@ -23,6 +23,7 @@ SUBJECTS = {
 # The settings of iroh-gossip that differ from its defaults. benches/README.md explains them.
 IROH_ON_LOOPBACK = "--settle 300 --graft-timeout 1000 --dispatch-timeout 100"
 IROH_ON_LONG_LINKS = "--settle 2000 --initial-window 38400"
+IROH_MAX_ACTIVE_VIEW = 24
 
 
 @dataclass(frozen=True)
@@ -58,7 +59,8 @@ class Load:
             f"--seed {seed}"
         )
         if subject == "iroh":
-            own = f"{self.nodes} {rate} {self.length} {self.iroh_settings}"
+            view = min(self.nodes - 1, IROH_MAX_ACTIVE_VIEW)
+            own = f"{self.nodes} {rate} {self.length} {self.iroh_settings} --active-view {view}"
             return programs.iroh(), f"{own} {shared}"
 
         # A key must not be overwritten while its last value is still spreading.
