@@ -44,7 +44,8 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 const INITIAL_RTT_IF_SLOW: Duration = Duration::from_millis(600);
 /// An overtaken packet counts as lost this many round trips after it was sent. This replaces the
 /// usual rule of three later acknowledged packets. Some paths reorder packets, and each false loss
-/// cuts the congestion window. With 1.25 round trips, a jitter of 10 ms still causes false losses.
+/// cuts the congestion window. With 1.25 round trips, lossy links would be up to a quarter faster,
+/// but the rows with jitter in the table of conditions would be many times slower.
 const LOST_AFTER_ROUND_TRIPS: f32 = 2.0;
 /// Maximum connections that wait to be accepted. Only a node that is short of CPU time lets them
 /// wait. Beyond this number, quinn drops the packets of new clients without reading them.
