@@ -18,6 +18,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat_protocol::Notice;
 use chitchat_transport::{AddressFamily, Report, UnreachableReason};
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
@@ -55,6 +56,8 @@ pub(crate) struct Seeds {
     remembered: BTreeSet<String>,
     /// The addresses that have a closed port or no route. They are optional too.
     unreachable: BTreeSet<SocketAddr>,
+    /// Whether a peer is running, but it and this node do not accept each other.
+    has_met_rejection: bool,
 }
 
 #[derive(Debug, Default)]
@@ -232,7 +235,19 @@ fn has_only_remembered(core: &Core) -> bool {
 pub(crate) fn have_remembered_timed_out(core: &Core) -> bool {
     let rounds = u32::try_from(core.node.counters().rounds).unwrap_or(u32::MAX);
     let time_awake = core.node.config().gossip_interval.saturating_mul(rounds);
-    time_awake >= REMEMBERED_TIMEOUT && has_only_remembered(core)
+    time_awake >= REMEMBERED_TIMEOUT && !core.seeds.has_met_rejection && has_only_remembered(core)
+}
+
+/// Records a notice which shows that the remembered seeds are not gone, so that they do not time
+/// out. A node with the wrong credentials or clock would otherwise count as a cluster of its own.
+pub(crate) fn observe_notice(seeds: &mut Seeds, notice: &OperatorNotice) {
+    seeds.has_met_rejection |= match notice {
+        OperatorNotice::Transport(
+            Report::IdentityRejected { addr, .. } | Report::RejectedByPeer { addr, .. },
+        ) => seeds.only_remembers(addr),
+        OperatorNotice::Node(Notice::NodeRejected { .. }) => true,
+        _ => false,
+    };
 }
 
 /// Returns whether a report only says that a remembered address is unreachable, although the node has

@@ -399,6 +399,9 @@ impl Core {
     }
 
     pub(crate) fn publish_notices(&mut self, notices: Vec<OperatorNotice>) {
+        for notice in &notices {
+            crate::seeds::observe_notice(&mut self.seeds, notice);
+        }
         self.notices.push(notices);
     }
 

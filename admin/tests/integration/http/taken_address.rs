@@ -10,7 +10,7 @@ use chitchat::tls::{ClusterCa, TlsConfig, generate_secret};
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::api::{NodeCondition, ProblemKind};
 use chitchat_admin::router;
-use chitchat_test_support::clock::in_virtual_time;
+use chitchat_test_support::clock::{in_virtual_time, pace};
 use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::wait::until;
 use tokio::time::sleep;
@@ -100,5 +100,26 @@ fn another_cluster_is_reported_at_a_configured_seed_but_not_at_a_stored_peer() {
             assert_eq!(reported_rejections(&node).await > 0, is_reported, "{cluster} {is_stored}");
             assert_eq!(is_rejected(&app).await, is_reported);
         });
+    }
+}
+
+/// Otherwise a rollout would continue past a first node that has the wrong secret.
+#[tokio::test(start_paused = true)]
+async fn a_first_node_does_not_stop_waiting_for_a_stored_peer_that_it_rejects() {
+    for (cluster, is_alone) in [("blue", false), ("green", true)] {
+        let pacing = tokio::spawn(pace());
+        let stored = reserved_addr();
+        let _peer = start(cluster, "b", new_secret(), stored, &[]).await;
+        let node = start("blue", "a", new_secret(), reserved_addr(), &[stored]).await;
+        mark_remembered_seeds(&node, &[stored.to_string()]);
+        let app = router(node.clone());
+        reported_rejections(&node).await;
+
+        // Later handshakes may time out, because the clock no longer waits for the kernel.
+        pacing.abort();
+        sleep(Duration::from_secs(65)).await;
+
+        let condition: NodeCondition = get(&app, "/v1/condition").await;
+        assert_eq!(condition.caught_up, is_alone, "{cluster}: {condition:?}");
     }
 }
