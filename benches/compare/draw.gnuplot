@@ -13,7 +13,7 @@ set ytics nomirror ("30 ms" 30, "100 ms" 100, "300 ms" 300, "1 s" 1000, "3 s" 30
 set xlabel "value size"
 set border 3 linecolor "#666666"
 set grid ytics linetype 1 linecolor "#e5e5e5"
-set key at screen 0.5, 0.01 center bottom vertical maxrows 2 Left reverse samplen 2
+set key at screen 0.5, 0.01 center bottom vertical maxrows 2 Left reverse samplen 2 width -2
 set style data yerrorlines
 set pointsize 0.6
 
@@ -31,9 +31,9 @@ do for [is_warm = 0:1] {
              linewidth 2 pointtype 9 linecolor "#777777", \
          data using ($1 * 1.08):iroh:iroh + 1:iroh + 2 title "iroh-gossip 0.101" \
              linewidth 2 pointtype 5 linecolor "#d55e00", \
-         data using 1:ours:ours + 1:ours + 2 title "this library (QUIC), default settings" \
+         data using 1:ours:ours + 1:ours + 2 title "this library, default settings" \
              linewidth 2.5 pointtype 7 linecolor "#0072b2", \
-         data using ($1 * 0.96):fast:fast + 1:fast + 2 title "this library (QUIC), push budget of 4 MiB/s" \
+         data using ($1 * 0.96):fast:fast + 1:fast + 2 title "this library, 4 MiB/s for pushes" \
              linewidth 2.5 dashtype (5, 4) pointtype 6 linecolor "#009e73"
     unset key
 }

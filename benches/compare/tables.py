@@ -63,32 +63,43 @@ def size_label(load: Load) -> str:
     return f"{size // 1_000} KB" if size >= 1_000 else f"{size} bytes"
 
 
-def summary(data: Data) -> Rows:
-    def with_writes(label: str, load: Load, figure: str) -> list[str]:
+def summary_of_writes(data: Data) -> Rows:
+    def row(label: str, load: Load, figure: str) -> list[str]:
         subjects = ("udp", "quic", "fast", "original", "iroh")
         udp, quic, *others = (middle(of_load(data, load, name, figure)) for name in subjects)
-        return [label, f"{udp} / {quic}", *others, "", ""]
-
-    def with_peers(label: str, figure: str) -> list[str]:
-        subjects = ("udp", "quic", "original-v1", "memberlist", "foca")
-        udp, quic, original, *others = (middle(of_peers(data, name, figure)) for name in subjects)
-        return [label, f"{udp} / {quic}", "", original, "", *others]
+        return [label, f"{udp} / {quic}", *others]
 
     latency = "Median propagation latency"
     return [
         [
-            "on loopback, with 20-byte values",
+            "writes of 20 bytes, on loopback",
             "this library, UDP / QUIC",
             "QUIC, tuned for fast networks",
             "Quickwit's chitchat 0.13.0",
-            *(TITLES[name] for name in ("iroh", "memberlist", "foca")),
+            TITLES["iroh"],
         ],
-        with_writes(f"{latency}, 25 nodes at 25 writes/s in total (ms)", RATES[0], WARM),
-        with_writes("CPU usage per node at that rate (ms/s)", RATES[0], CPU),
-        with_writes(f"{latency}, 25 nodes at 125 writes/s in total (ms)", RATES[1], WARM),
-        with_writes(f"{latency}, 100 nodes at 2 writes/s in total (ms)", HUNDRED, WARM),
-        with_peers("Median time until all nodes detect a process crash, 100 nodes (s)", CRASH),
-        with_peers("Idle traffic per node, 100 nodes (bytes/s)", IDLE_TRAFFIC),
+        row(f"{latency}, 25 nodes at 25 writes/s in total (ms)", RATES[0], WARM),
+        row("CPU usage per node at that rate (ms/s)", RATES[0], CPU),
+        row(f"{latency}, 25 nodes at 125 writes/s in total (ms)", RATES[1], WARM),
+        row(f"{latency}, 100 nodes at 2 writes/s in total (ms)", HUNDRED, WARM),
+    ]
+
+
+def summary_of_membership(data: Data) -> Rows:
+    def row(label: str, figure: str) -> list[str]:
+        subjects = ("udp", "quic", "original-v1", "memberlist", "foca")
+        udp, quic, *others = (middle(of_peers(data, name, figure)) for name in subjects)
+        return [label, f"{udp} / {quic}", *others]
+
+    return [
+        [
+            "membership of 100 nodes, on loopback",
+            "this library, UDP / QUIC",
+            "Quickwit's chitchat 0.13.0",
+            *(TITLES[name] for name in ("memberlist", "foca")),
+        ],
+        row("Median time until all nodes detect a process crash (s)", CRASH),
+        row("Idle traffic per node (bytes/s)", IDLE_TRAFFIC),
     ]
 
 
@@ -207,7 +218,8 @@ def ratios_by_size(data: Data) -> Rows:
 
 # Each table, with the sections that it needs. The ratios are only printed.
 TABLES: dict[Callable[[Data], Rows], list[str]] = {
-    summary: ["writes", "hundred", "peers"],
+    summary_of_writes: ["writes", "hundred"],
+    summary_of_membership: ["peers"],
     peers: ["peers"],
     writes: ["writes", "hundred"],
     sizes: ["sizes", "megabyte"],
