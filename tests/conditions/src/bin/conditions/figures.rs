@@ -79,8 +79,8 @@ impl Figures {
             }
         }
 
-        // A count of rare events varies by about its square root.
-        let by_chance = 1.0 + 2.0 * (other.false_positives as f64).sqrt();
+        // A count of rare events varies by about its square root, and both counts do.
+        let by_chance = 1.0 + 3.0 * (other.false_positives as f64).sqrt();
         let tolerated = if is_rare { by_chance as usize } else { 0 };
         if self.false_positives > other.false_positives + tolerated {
             names.push("false positives");
