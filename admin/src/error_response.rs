@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chitchat::__internal::explain_value_limit;
+use chitchat::__internal::{explain_state_limit, explain_value_limit};
 use chitchat::{BroadcastError, ChitchatHandle, Error, ForgetError, WriteError};
 
 use crate::api;
@@ -29,9 +29,11 @@ impl ErrorResponse {
         Self::new(StatusCode::BAD_REQUEST, error)
     }
 
-    /// Converts the error of a write. For a value that is too large, names the setting to raise.
-    pub(crate) fn of_write(node: &ChitchatHandle, error: Error) -> Self {
-        explain_value_limit(node, &error).map_or_else(|| error.into(), Self::bad_request)
+    /// Converts the error of a write of `entries`. If they can never fit, names the setting to raise.
+    pub(crate) fn of_write(node: &ChitchatHandle, error: Error, entries: &[(&str, &str)]) -> Self {
+        explain_value_limit(node, &error)
+            .or_else(|| explain_state_limit(node, &error, entries))
+            .map_or_else(|| error.into(), Self::bad_request)
     }
 
     pub(crate) fn internal(error: impl Into<String>) -> Self {

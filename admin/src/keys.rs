@@ -29,6 +29,9 @@ trait Change: Send + 'static {
     fn apply(&self, node: &ChitchatHandle, leases: &Leases) -> Result<Self::Outcome, Error>;
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()>;
+
+    /// Returns the keys and values that it sets.
+    fn entries(&self) -> Vec<(&str, &str)>;
 }
 
 /// A change of a key. Without a value, a deletion.
@@ -57,6 +60,10 @@ impl Change for One {
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
         store.write(&self.key, self.value.as_deref().filter(|_| self.ttl.is_none()), apply)
+    }
+
+    fn entries(&self) -> Vec<(&str, &str)> {
+        self.value.iter().map(|value| (&*self.key, &**value)).collect()
     }
 }
 
@@ -89,6 +96,10 @@ impl Change for Several {
         let changes: Vec<_> = set.chain(deleted.into_iter().map(|key| (key, None))).collect();
         store.write_all(&changes, apply)
     }
+
+    fn entries(&self) -> Vec<(&str, &str)> {
+        self.changes.set.iter().map(|(key, value)| (&**key, &**value)).collect()
+    }
 }
 
 /// Applies a change, through the store if there is one.
@@ -96,7 +107,8 @@ async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, Er
     let node = checkup.node.clone();
     let leases = Arc::clone(&checkup.leases);
     let apply = move |change: &C| {
-        change.apply(&node, &leases).map_err(|error| ErrorResponse::of_write(&node, error))
+        let outcome = change.apply(&node, &leases);
+        outcome.map_err(|error| ErrorResponse::of_write(&node, error, &change.entries()))
     };
 
     let Some(store) = checkup.store.clone() else { return apply(&change) };

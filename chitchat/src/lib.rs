@@ -279,7 +279,7 @@ pub mod __internal {
         remembered_seeds,
     };
     pub use crate::stealable::{runtime_with_several_workers, stealable, vacate_lifo_slot};
-    pub use crate::value_limit::{explain_value_limit, value_limit_warning};
+    pub use crate::value_limit::{explain_state_limit, explain_value_limit, value_limit_warning};
 }
 
 #[doc(hidden)]

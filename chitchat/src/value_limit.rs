@@ -1,4 +1,4 @@
-//! Explains which setting limits the size of a value.
+//! Explains which setting limits the size of a value, or of a whole write.
 //!
 //! A value must not exceed `max_value_len`. Together with its key and some headers, it must also
 //! fit into one message, whose size is limited by the transport's `max_message_len` and by
@@ -80,5 +80,28 @@ pub fn explain_value_limit(node: &ChitchatHandle, error: &Error) -> Option<Strin
     Some(format!(
         "the key and value total {len} bytes, but `{name}` ({bytes} bytes) limits them to {limit}; \
          split the value across several keys, or raise that setting{ceiling}{also} on all nodes"
+    ))
+}
+
+/// Returns a message if `error` rejects `entries` for lack of room, and waiting cannot make enough.
+#[must_use]
+pub fn explain_state_limit(
+    node: &ChitchatHandle,
+    error: &Error,
+    entries: &[(&str, &str)],
+) -> Option<String> {
+    use WriteError::{StateTooLarge, TooManyKeys};
+
+    let Error::Rejected(TooManyKeys { .. } | StateTooLarge { .. }) = error else { return None };
+    let core = node.shared().core_even_if_closed();
+    if core.node.__could_hold(entries.iter().copied()) {
+        return None;
+    }
+
+    let Limits { max_keys_per_node, max_bytes_per_node, .. } = core.node.config().limits;
+    Some(format!(
+        "this write would exceed `limits.max_keys_per_node` ({max_keys_per_node}) or \
+         `limits.max_bytes_per_node` ({max_bytes_per_node}) even without any other key; write \
+         less, or raise that setting on all nodes"
     ))
 }

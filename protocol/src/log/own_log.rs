@@ -243,6 +243,22 @@ impl OwnLog {
         self.check_room(sizes()).or_else(|_| self.check_room(sizes().collect::<BTreeMap<_, _>>()))
     }
 
+    /// Checks that these entries would fit if the state had nothing else, apart from the reserved
+    /// keys that never expire. Each item is a distinct key, and the length of its value.
+    pub(crate) fn check_room_when_empty<'k>(
+        &'k self,
+        entries: impl IntoIterator<Item = (&'k str, usize)>,
+    ) -> Result<(), WriteError> {
+        let reserved = self.copy.map().iter_from(RESERVED_PREFIX);
+        let permanent = reserved
+            .take_while(|(key, _)| key.as_str().starts_with(RESERVED_PREFIX))
+            .filter(|(_, entry)| entry.is_readable() && entry.deadline().is_none())
+            .map(|(key, entry)| (key.as_str(), entry.payload_len()));
+
+        let empty = OwnLog::new(self.limits, self.max_entry_len, [], Timestamp::ZERO);
+        empty.check_room(permanent.chain(entries))
+    }
+
     fn check_set(&self, key: &str, value: &str, ttl: Option<Duration>) -> Result<(), WriteError> {
         Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
         if ttl == Some(Duration::ZERO) { Err(WriteError::ZeroTtl) } else { Ok(()) }

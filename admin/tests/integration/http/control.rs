@@ -1,14 +1,16 @@
 //! Routes that change state.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat::{ChitchatConfig, Limits, NodeStatus};
+use chitchat::{ChitchatConfig, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{Left, WriteResult};
 use chitchat_admin::{KeyStore, control_router, control_router_with};
+use serde_json::json;
 
 use crate::http::common::{ask, cluster, error};
 
@@ -82,21 +84,52 @@ async fn a_change_during_a_leave_gets_a_status_that_clients_retry() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_write_to_a_full_state_can_be_retried_until_keys_expire() {
+/// Returns a node that is limited to ten keys, and one that is limited to 8,000 bytes.
+async fn nodes_with_little_room() -> [ChitchatHandle; 2] {
     let mut few_keys = Limits::default();
     few_keys.max_keys_per_node = 10;
     let mut few_bytes = Limits::default();
     few_bytes.max_bytes_per_node = 8_000;
-    few_bytes.max_value_len = 5_000;
-    let value = "x".repeat(1_000);
+    few_bytes.max_value_len = 10_000;
 
-    for limits in [few_keys, few_bytes] {
+    let start = async |limits| {
         let builder = ChitchatConfig::builder("test", "a").listen(["10.0.0.1:7280"]).tokio_clock();
         let builder = builder.marked_for_deletion_grace_period(Duration::from_secs(60));
         let config = builder.limits(limits).build().expect("a configuration");
-        let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await;
-        let node = node.expect("the node starts");
+        chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.expect("the node starts")
+    };
+    [start(few_keys).await, start(few_bytes).await]
+}
+
+/// Returns the body of a request that sets `count` keys to values of `len` bytes.
+fn batch_of(count: usize, len: usize) -> String {
+    let entries = (0..count).map(|key| (format!("batch/{key}"), "x".repeat(len)));
+    json!({ "set": entries.collect::<BTreeMap<_, _>>() }).to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_exceeds_a_limit_by_itself_is_not_to_be_retried() {
+    let [few_keys, few_bytes] = nodes_with_little_room().await.map(control_router);
+
+    for (app, method, uri, body) in [
+        // The protocol's own entries count too.
+        (&few_keys, "POST", "/v1/keys", batch_of(10, 1)),
+        (&few_bytes, "PUT", "/v1/keys/key", "x".repeat(7_900)),
+        // So does the overhead of each entry.
+        (&few_bytes, "POST", "/v1/keys", batch_of(200, 1)),
+        (&few_bytes, "POST", "/v1/keys", batch_of(8, 1_000)),
+    ] {
+        let (status, error) = ask(app, method, uri, &body).await;
+        assert_eq!(status, StatusCode::BAD_REQUEST, "{method} {uri}: {error}");
+        assert!(error.contains("even without any other key"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_to_a_full_state_can_be_retried_until_keys_expire() {
+    let value = "x".repeat(1_000);
+
+    for node in nodes_with_little_room().await {
         for key in 0.. {
             if node.set_with_ttl(key.to_string(), &value, Duration::from_secs(1)).is_err() {
                 break;
@@ -104,10 +137,17 @@ async fn a_write_to_a_full_state_can_be_retried_until_keys_expire() {
         }
         let app = control_router(node);
 
-        let (status, error) = ask(&app, "PUT", "/v1/keys/key", &value).await;
-        assert_eq!(status, StatusCode::INSUFFICIENT_STORAGE, "{error}");
+        let batch = batch_of(2, 1_000);
+        let writes = [("PUT", "/v1/keys/key", &value), ("POST", "/v1/keys", &batch)];
+        for (method, uri, body) in writes {
+            let (status, error) = ask(&app, method, uri, body).await;
+            assert_eq!(status, StatusCode::INSUFFICIENT_STORAGE, "{method}: {error}");
+        }
+
         tokio::time::sleep(Duration::from_secs(120)).await;
-        assert_eq!(ask(&app, "PUT", "/v1/keys/key", &value).await.0, StatusCode::OK);
+        for (method, uri, body) in writes {
+            assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK, "{method}");
+        }
     }
 }
 

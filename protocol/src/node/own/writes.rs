@@ -157,6 +157,14 @@ impl Node {
         self.own.log.state().get(key).filter(|entry| entry.is_readable())
     }
 
+    /// Returns whether these distinct keys and their values would fit into this node's state once
+    /// all other keys are gone. Not part of the API.
+    #[doc(hidden)]
+    pub fn __could_hold<'e>(&'e self, entries: impl Iterator<Item = (&'e str, &'e str)>) -> bool {
+        let sizes = entries.map(|(key, value)| (key, value.len()));
+        self.own.log.check_room_when_empty(sizes).is_ok()
+    }
+
     /// Applies `write` to this node's log, and schedules any change to be published and pushed.
     pub(in crate::node) fn write<T, E: From<WriteError>>(
         &mut self,
