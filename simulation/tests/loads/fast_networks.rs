@@ -92,7 +92,8 @@ fn large_writes_over_tcp_and_udp_keep_their_limits() {
     for transport in [TCP, UDP] {
         for phase in ["", "> writer_kbit=1000 queue=2000 warm=0 rate=0.1 secs=8"] {
             let with = |fast| row(&format!("{transport} {LARGE_WRITES} fast={fast} {phase}"));
-            let (raised, default) = (with(8), with(0));
+            let raised = with(8);
+            let default = with(0);
             assert_eq!(raised.figures, default.figures, "\n{raised}\n{default}");
         }
     }

@@ -51,7 +51,8 @@ async fn five_nodes_mark_nobody_dead_over_quic() {
 #[test]
 fn five_nodes_mark_nobody_dead_over_udp() {
     in_virtual_time(async {
-        let (mut relays, mut nodes) = (Vec::new(), Vec::new());
+        let mut relays = Vec::new();
+        let mut nodes = Vec::new();
         for (seed, name) in (0..).zip(NAMES) {
             // The node advertises its relay, so the relay starts first, and gets its target later.
             let no_target = ([127, 0, 0, 1], 0).into();
