@@ -3,14 +3,15 @@
 //! A rejection leaves no state in the node, only a notice. It is repeated with each attempt to
 //! connect, so one that is not repeated is over.
 //!
-//! Only seeds and members count. Anybody can fail a handshake, which says nothing about this node.
+//! Only seeds and members count, including members that were removed as untrusted. Anybody can fail
+//! a handshake, which says nothing about this node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use chitchat::__internal::restart_on_panic;
+use chitchat::__internal::{has_untrusted_member_at, restart_on_panic};
 use chitchat::protocol::message::Rejection;
 use chitchat::transport::{Report, UnreachableReason};
 use chitchat::{ChitchatHandle, Notice, NoticeStream, OperatorNotice};
@@ -63,9 +64,13 @@ impl Rejections {
     /// Whether the notice is about an address that is neither a member's nor a seed's.
     fn is_about_stranger(&self, notice: &OperatorNotice) -> bool {
         match notice {
+            OperatorNotice::Transport(Report::IdentityRejected {
+                addr, expected: None, ..
+            }) => {
+                !self.node.seed_addrs().contains(addr) && !has_untrusted_member_at(&self.node, addr)
+            }
             OperatorNotice::Transport(
-                Report::IdentityRejected { addr, expected: None, .. }
-                | Report::RejectedByPeer { addr, node_id: None, .. }
+                Report::RejectedByPeer { addr, node_id: None, .. }
                 | Report::Unreachable { addr, node_id: None, .. },
             ) => !self.node.seed_addrs().contains(addr),
             _ => false,

@@ -273,6 +273,7 @@ pub mod __internal {
     pub use crate::address_checks::address_warnings;
     pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
     pub use crate::clock::is_virtual_time;
+    pub use crate::discovery::has_untrusted_member_at;
     pub use crate::logging::{Span, fallback_hint};
     pub use crate::seeds::{
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,

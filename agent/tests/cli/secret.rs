@@ -360,6 +360,30 @@ fn a_cluster_without_its_seed_survives_a_new_secret_for_all_at_once() {
 }
 
 #[test]
+fn a_node_keeps_reporting_that_it_rejects_the_peers_that_it_has_removed() {
+    /// Longer than the agent remembers a rejection.
+    const EXPIRY: Duration = Duration::from_secs(32);
+
+    let secret = new_secret();
+    let a = Member::start("a", "quic", &secret, None);
+    let _b = Member::start("b", "quic", &secret, Some(&a));
+    block_until("the peer is stored with its address", || {
+        let stored = fs::read_to_string(a.folder.path().join("state/peers.json"));
+        stored.is_ok_and(|stored| stored.contains("127.0.0.1"))
+    });
+
+    fs::write(a.folder.path().join("secret"), new_secret()).expect("written");
+    a.process.signal("HUP");
+    block_until("the peer is removed", || a.members().len() == 1);
+
+    // The reload has rejected the peer while it was still a member, which would hide the bug.
+    std::thread::sleep(EXPIRY);
+    block_until("the problem is reported", || {
+        a.run(&["set", "k", "v"]).err.contains("trusts none of its peers")
+    });
+}
+
+#[test]
 fn the_log_says_that_a_secret_never_expires() {
     let mut member = Member::start("a", "quic", &new_secret(), None);
     fs::write(member.folder.path().join("secret"), new_secret()).expect("written");

@@ -93,6 +93,13 @@ impl Node {
         }
     }
 
+    /// Returns whether this node still looks for a member at `addr` that it has removed as
+    /// untrusted. Not part of the API.
+    #[doc(hidden)]
+    pub fn __has_untrusted_member_at(&self, addr: &SocketAddr) -> bool {
+        self.contacts.untrusted.values().any(|removed| removed.addrs.contains(addr))
+    }
+
     /// Contacts untrusted members as often and for as long as dead ones. Called in each round.
     pub(in crate::node) fn revisit_untrusted(&mut self) {
         let grace = self.config.dead_node_grace_period();
