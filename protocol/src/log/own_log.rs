@@ -109,9 +109,7 @@ impl OwnLog {
     ///
     /// User keys keep their versions, so that the cost does not depend on their number.
     pub(crate) fn restart(&mut self, reserved: Vec<InitialEntry>, now: Timestamp) {
-        let keys = self.copy.map().iter_from(RESERVED_PREFIX).map(|(key, _)| key.clone());
-        let old: Vec<Key> =
-            keys.take_while(|key| key.as_str().starts_with(RESERVED_PREFIX)).collect();
+        let old: Vec<Key> = self.reserved_entries().map(|(key, _)| key.clone()).collect();
         for key in &old {
             self.copy.entries.remove(key);
         }
@@ -130,6 +128,11 @@ impl OwnLog {
 
     fn entries(&self) -> &Entries {
         &self.copy.entries
+    }
+
+    fn reserved_entries(&self) -> impl Iterator<Item = (&Key, &VersionedValue)> {
+        let entries = self.copy.map().iter_from(RESERVED_PREFIX);
+        entries.take_while(|(key, _)| key.as_str().starts_with(RESERVED_PREFIX))
     }
 
     /// Returns the current entries, and the head of the last [`OwnLog::seal`].
@@ -249,9 +252,8 @@ impl OwnLog {
         &'k self,
         entries: impl IntoIterator<Item = (&'k str, usize)>,
     ) -> Result<(), WriteError> {
-        let reserved = self.copy.map().iter_from(RESERVED_PREFIX);
-        let permanent = reserved
-            .take_while(|(key, _)| key.as_str().starts_with(RESERVED_PREFIX))
+        let permanent = self
+            .reserved_entries()
             .filter(|(_, entry)| entry.is_readable() && entry.deadline().is_none())
             .map(|(key, entry)| (key.as_str(), entry.payload_len()));
 
