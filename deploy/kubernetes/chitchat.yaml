@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.1.15 .
-          image: chitchat:0.1.15
+          # docker build -f deploy/container/Containerfile -t chitchat:0.2.0 .
+          image: chitchat:0.2.0
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
