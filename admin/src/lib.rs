@@ -15,37 +15,16 @@
 
 mod access;
 pub mod api;
-mod broadcasts;
-mod checkup;
-mod client_io;
-mod connections;
-mod control;
 mod duration;
 mod error_response;
-mod head_timer;
 #[doc(hidden)]
 pub mod headers;
-mod json_parts;
-mod keep_alive;
+mod health;
 mod key_store;
-mod keys;
-mod leases;
-mod list;
-mod monitor;
-mod nodes;
-mod notice;
 #[cfg(test)]
 mod openapi;
-mod page;
-mod probe;
-mod prometheus;
-mod query;
-mod rejections;
-mod serve;
-mod transfers;
-mod view;
-mod watch;
-mod write_timeout;
+mod routes;
+mod serving;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,11 +40,14 @@ use tokio::sync::watch::Sender;
 use tower_http::timeout::TimeoutLayer;
 
 pub use access::Access;
-use checkup::Checkup;
+use health::Checkup;
 pub use key_store::KeyStore;
-use monitor::Records;
-pub use serve::{serve, serve_on_own_thread};
-use view::View;
+use routes::monitor::Records;
+use routes::view::View;
+use routes::{
+    broadcasts, control, keys, monitor, nodes, page, probe, prometheus, transfers, watch,
+};
+pub use serving::{serve, serve_on_own_thread};
 
 /// Time limit for requests that change state, including their body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

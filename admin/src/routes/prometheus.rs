@@ -18,10 +18,10 @@ use tokio::time::timeout;
 use crate::access::OnUnixSocket;
 use crate::api::{METRICS_IP, METRICS_PORT, Targets};
 use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
-use crate::json_parts::whole;
-use crate::list::list;
-use crate::query::{NodeFilter, Parameters};
-use crate::view::View;
+use crate::routes::json_parts::whole;
+use crate::routes::list::list;
+use crate::routes::query::{NodeFilter, Parameters};
+use crate::routes::view::View;
 
 /// How long a request for targets waits for the node to catch up. One that is its own only seed
 /// needs a moment to detect that.

@@ -10,11 +10,11 @@ use axum::response::Response;
 use futures_util::StreamExt as _;
 
 use crate::api::{Broadcast, BroadcastSent};
-use crate::checkup::Checkup;
 use crate::error_response::ErrorResponse;
-use crate::json_parts::whole;
-use crate::query::Parameters;
-use crate::view::{View, milliseconds};
+use crate::health::Checkup;
+use crate::routes::json_parts::whole;
+use crate::routes::query::Parameters;
+use crate::routes::view::{View, milliseconds};
 
 /// Outlasts a restart and a short outage, and is soon out of the way of readers that start later.
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ pub(crate) async fn send(
     parameters: Parameters,
     text: String,
 ) -> Result<Json<BroadcastSent>, ErrorResponse> {
-    let ttl = crate::keys::ttl(parameters)?.unwrap_or(DEFAULT_TTL);
+    let ttl = crate::routes::keys::ttl(parameters)?.unwrap_or(DEFAULT_TTL);
     let sent = checkup.node.broadcast(topic, text, ttl);
     let id = sent.map_err(|error| ErrorResponse::of_write(&checkup.node, error, &[]))?.to_string();
     Ok(Json(BroadcastSent { id, held_back: checkup.held_back() }))
@@ -48,7 +48,7 @@ pub(crate) async fn follow(
     let all = view.node.broadcasts(topic)?;
     let broadcasts = if is_new_only { all.new_only() } else { all };
     let events = broadcasts.map(|broadcast| whole(&describe(broadcast)));
-    Ok(crate::watch::respond(events, &headers))
+    Ok(crate::routes::watch::respond(events, &headers))
 }
 
 fn describe(broadcast: chitchat::Broadcast) -> Broadcast {

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 
 use crate::api::{NodeCondition, Problem};
 use crate::error_response::ErrorResponse;
-use crate::view::View;
+use crate::routes::view::View;
 
 /// `GET /live`: whether the node is running. The state of other nodes is no reason to restart this
 /// one.

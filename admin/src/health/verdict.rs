@@ -8,7 +8,7 @@ use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
 use super::facts::{ALONE_AFTER, Facts, LastReply};
 use crate::api::{Level, NodeCondition, Problem, ProblemKind};
-use crate::rejections::Cause;
+use crate::health::rejections::Cause;
 
 /// Maximum number of nodes or seeds that are named.
 const MAX_NAMED: usize = 5;

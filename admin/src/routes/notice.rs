@@ -7,8 +7,8 @@ use chitchat::{Notice, OperatorNotice};
 
 use crate::api::Level::{Bad, Good, Info, Warning};
 use crate::api::{Level, TimelineEntry, Transfer};
-use crate::monitor::Cause;
-use crate::view::Brief;
+use crate::routes::monitor::Cause;
+use crate::routes::view::Brief;
 
 /// The node concerned, the severity, and the text.
 type Entry = (Option<String>, Level, String);

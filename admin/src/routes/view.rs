@@ -10,10 +10,10 @@ use tokio::sync::{Notify, watch};
 
 use crate::access::{Access, MAX_SHOWN_LEN};
 use crate::api::{self, Status};
-use crate::checkup::Checkup;
-use crate::json_parts::{self, Parts};
-use crate::monitor::Records;
-use crate::query::KeyFilter;
+use crate::health::Checkup;
+use crate::routes::json_parts::{self, Parts};
+use crate::routes::monitor::Records;
+use crate::routes::query::KeyFilter;
 
 /// State shared by all read-only routes.
 #[derive(Debug)]

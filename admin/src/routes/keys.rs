@@ -12,11 +12,11 @@ use chitchat::__internal::run_blocking;
 use chitchat::{Batch, ChitchatHandle, Error};
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
-use crate::checkup::Checkup;
 use crate::error_response::ErrorResponse;
+use crate::health::Checkup;
 use crate::key_store::KeyStore;
-use crate::leases::{Holder, Leases, Outcome};
-use crate::query::Parameters;
+use crate::routes::leases::{Holder, Leases, Outcome};
+use crate::routes::query::Parameters;
 
 /// Maximum number of keys in one request. A store may need a write to the disk for each.
 const MAX_KEYS: usize = 1_000;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use axum::response::Response;
 use chitchat::{NodeId, NodeState};
 
-use crate::json_parts::{Parts, concat, respond, text};
-use crate::query::NodeFilter;
-use crate::view::View;
+use crate::routes::json_parts::{Parts, concat, respond, text};
+use crate::routes::query::NodeFilter;
+use crate::routes::view::View;
 
 /// Maximum number of nodes in a batch.
 const BATCH_LEN: usize = 100;

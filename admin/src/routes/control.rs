@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use crate::api::{Contact, Forgotten, Left};
 use crate::error_response::ErrorResponse;
-use crate::query::Parameters;
+use crate::routes::query::Parameters;
 
 /// Maximum number of addresses in one join. Each name takes a thread to resolve.
 const MAX_CONTACTS: usize = 64;

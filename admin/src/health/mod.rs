@@ -5,6 +5,7 @@
 //! it is asked for.
 
 mod facts;
+pub(crate) mod rejections;
 mod verdict;
 
 use std::fmt;
@@ -19,9 +20,9 @@ use tokio::time::{Instant, timeout};
 
 use self::facts::Facts;
 use crate::api::{NodeCondition, ProblemKind};
+use crate::health::rejections::Rejections;
 use crate::key_store::KeyStore;
-use crate::leases::Leases;
-use crate::rejections::Rejections;
+use crate::routes::leases::Leases;
 
 /// How often a waiting client checks whether only states beyond the limits are missing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

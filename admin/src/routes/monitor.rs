@@ -9,8 +9,8 @@ use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus, OperatorNotic
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::{Health, Level, TimelineEntry, Traffic, WatchEvent};
-use crate::view::{Brief, View, reason};
-use crate::{notice, transfers};
+use crate::routes::view::{Brief, View, reason};
+use crate::routes::{notice, transfers};
 
 /// How often clients get new figures.
 const TICK: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use bytesize::ByteSize;
 use chitchat::TransferStatus;
 
 use crate::api::Transfer;
-use crate::view::{Brief, View, milliseconds};
+use crate::routes::view::{Brief, View, milliseconds};
 
 /// `GET /v1/transfers`
 pub(crate) async fn all(State(view): State<Arc<View>>) -> Json<Vec<Transfer>> {

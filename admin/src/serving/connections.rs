@@ -22,8 +22,8 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{Instant, timeout_at};
 
 use crate::error_response::ErrorResponse;
-use crate::keep_alive::Probe;
-use crate::watch::is_stream;
+use crate::routes::keep_alive::Probe;
+use crate::routes::watch::is_stream;
 
 /// Maximum number of connections that carry no stream.
 const MAX_ORDINARY: usize = 256;

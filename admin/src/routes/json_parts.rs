@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::ser::Error as _;
 use tokio::task::yield_now;
 
-use crate::query::KeyFilter;
+use crate::routes::query::KeyFilter;
 
 /// A part ends with the first value that makes it this long, in bytes.
 const PART_LEN: usize = 32 << 10;

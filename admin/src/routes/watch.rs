@@ -24,11 +24,11 @@ use tokio::time::timeout;
 
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
-use crate::json_parts::{Parts, concat, text, whole};
-use crate::keep_alive::{KeepAlive, Probe};
-use crate::monitor::{Position, Records};
-use crate::query::{KeyFilter, Parameters};
-use crate::view::{View, certificate, reason};
+use crate::routes::json_parts::{Parts, concat, text, whole};
+use crate::routes::keep_alive::{KeepAlive, Probe};
+use crate::routes::monitor::{Position, Records};
+use crate::routes::query::{KeyFilter, Parameters};
+use crate::routes::view::{View, certificate, reason};
 
 /// Maximum number of queued events per client.
 const QUEUE_LEN: usize = 16;

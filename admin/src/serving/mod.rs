@@ -1,5 +1,10 @@
 //! Serves HTTP over TCP or Unix sockets, with limits.
 
+mod client_io;
+mod connections;
+mod head_timer;
+mod write_timeout;
+
 use std::any::Any;
 use std::convert::Infallible;
 use std::io;
@@ -25,11 +30,11 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
+use self::client_io::ClientIo;
+use self::connections::Connections;
+use self::head_timer::HeadTimer;
+use self::write_timeout::WriteTimeout;
 use crate::access::OnUnixSocket;
-use crate::client_io::ClientIo;
-use crate::connections::Connections;
-use crate::head_timer::HeadTimer;
-use crate::write_timeout::WriteTimeout;
 
 /// Time limit for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

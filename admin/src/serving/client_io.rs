@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 
-use crate::connections::Slot;
+use crate::serving::connections::Slot;
 
 pub(crate) struct ClientIo<T> {
     /// The buffer has a single byte, to look for the end of the input. Larger reads bypass it.

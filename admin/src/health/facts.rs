@@ -10,7 +10,7 @@ use chitchat::transport::TransportStats;
 use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
 
 use super::Checkup;
-use crate::rejections::Cause;
+use crate::health::rejections::Cause;
 
 /// If no seed responds for this long, the node counts as the first member.
 pub(super) const ALONE_AFTER: Duration = Duration::from_secs(10);

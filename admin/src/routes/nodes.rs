@@ -11,10 +11,10 @@ use serde_json::json;
 
 use crate::api;
 use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
-use crate::json_parts::{concat, respond};
-use crate::list::list;
-use crate::query::{KeyFilter, NodeFilter, Parameters};
-use crate::view::View;
+use crate::routes::json_parts::{concat, respond};
+use crate::routes::list::list;
+use crate::routes::query::{KeyFilter, NodeFilter, Parameters};
+use crate::routes::view::View;
 
 /// `GET /v1/nodes`: an [`api::Nodes`].
 pub(crate) async fn all(
