@@ -114,6 +114,13 @@ pub(crate) enum Planned<'a> {
     },
 }
 
+/// Identifies an entry that is too large for any message.
+#[derive(Debug)]
+pub(crate) struct OversizedEntry {
+    pub(crate) owner: NodeId,
+    pub(crate) version: u64,
+}
+
 impl<'a> LogToSend<'a> {
     /// Plans the next delta, of at most `room` encoded bytes, and advances the peer's position.
     ///

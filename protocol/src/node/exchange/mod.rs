@@ -14,6 +14,7 @@ pub(super) mod requests;
 pub(super) mod respond;
 pub(super) mod send;
 pub(super) mod tokens;
+mod train;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

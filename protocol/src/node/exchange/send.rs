@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use crate::digest::Digest;
 use crate::event::Notice;
 use crate::message::{ACCEPTS_DIRECT, Content, Gossip, Header, Message, Part, SenderEntry, Window};
+use crate::node::exchange::train::{Train, TrainBudget};
 use crate::node::{Node, Target};
-use crate::transfers::{LogToSend, OversizedEntry, PendingLog, Train, TrainBudget};
+use crate::transfers::{LogToSend, OversizedEntry, PendingLog};
 use crate::tuning::BYTES_PER_STEP;
 use crate::wire::{EncodeOptions, Version, size};
 

@@ -10,11 +10,10 @@
 
 use std::collections::VecDeque;
 
-use crate::id::NodeId;
 use crate::limits::LinkLimits;
 use crate::log::LogDelta;
 use crate::time::Timestamp;
-use crate::transfers::{LogToSend, Planned};
+use crate::transfers::{LogToSend, OversizedEntry, Planned};
 
 /// The minimum share of a log in each turn of the round robin, in bytes.
 ///
@@ -23,20 +22,20 @@ const MIN_QUANTUM: usize = 256;
 
 /// The size limits of a train, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TrainBudget {
+pub(super) struct TrainBudget {
     /// The maximum size of the deltas in all messages together.
-    pub(crate) total: usize,
+    pub(super) total: usize,
     /// Room for deltas in the first message, which also has other content.
-    pub(crate) first_room: usize,
+    pub(super) first_room: usize,
     /// Room for deltas in each further message.
-    pub(crate) room: usize,
+    pub(super) room: usize,
     /// Room for a single large entry in its own message.
-    pub(crate) single_room: usize,
+    pub(super) single_room: usize,
     /// The first delta may exceed `total` up to this size, so that a large entry is not starved.
     /// For an unvalidated address, this equals `total`.
-    pub(crate) first_part: usize,
+    pub(super) first_part: usize,
     /// Whether the peer pulls large logs, so that they only need to be offered (rule T1).
-    pub(crate) offers: bool,
+    pub(super) offers: bool,
 }
 
 impl TrainBudget {
@@ -44,7 +43,7 @@ impl TrainBudget {
     ///
     /// Other content takes up `first_overhead` bytes of the first message, and `overhead` bytes of
     /// each further one.
-    pub(crate) fn new(
+    pub(super) fn new(
         link: LinkLimits,
         total: usize,
         first_overhead: usize,
@@ -67,33 +66,26 @@ impl TrainBudget {
     }
 }
 
-/// Identifies an entry that is too large for any message.
-#[derive(Debug)]
-pub(crate) struct OversizedEntry {
-    pub(crate) owner: NodeId,
-    pub(crate) version: u64,
-}
-
 /// Deltas for one peer, packed into messages.
 #[derive(Debug, Default)]
-pub(crate) struct Train<'a> {
+pub(super) struct Train<'a> {
     /// The deltas of each message. The first may be empty, because that message has other content.
-    pub(crate) messages: Vec<Vec<LogDelta<'a>>>,
+    pub(super) messages: Vec<Vec<LogDelta<'a>>>,
     /// Whether the budget ran out before everything was sent.
-    pub(crate) more: bool,
+    pub(super) more: bool,
     /// The total size of the deltas, in bytes.
-    pub(crate) spent: usize,
+    pub(super) spent: usize,
     /// The logs that may have more to send, in the order in which to continue with them.
-    pub(crate) rest: Vec<LogToSend<'a>>,
+    pub(super) rest: Vec<LogToSend<'a>>,
     /// The entries that were skipped because of their size.
-    pub(crate) too_large: Vec<OversizedEntry>,
+    pub(super) too_large: Vec<OversizedEntry>,
 }
 
 impl<'a> Train<'a> {
     /// Packs logs into a train, starting with the one that `rotation` selects.
     ///
     /// A log is skipped if its next entry does not fit in any message.
-    pub(crate) fn pack(
+    pub(super) fn pack(
         mut logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         rotation: usize,
@@ -108,7 +100,7 @@ impl<'a> Train<'a> {
     }
 
     /// Continues with the [rest](Train::rest) of an earlier train.
-    pub(crate) fn resume(
+    pub(super) fn resume(
         logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         now: Timestamp,
