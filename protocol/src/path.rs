@@ -74,7 +74,7 @@ impl Target {
 
 /// A peer whose address has been validated, with everything needed to send it a request.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
+pub(crate) struct ValidatedPeer {
     pub(crate) node_id: NodeId,
     pub(crate) path: Path,
     /// The token that the peer has issued. This node echoes it to validate its own address
@@ -84,13 +84,13 @@ pub(crate) struct Peer {
     pub(crate) versions: VersionRange,
 }
 
-impl Peer {
+impl ValidatedPeer {
     /// Returns a member at its last validated address, as a source for transfers of large logs.
     ///
     /// Returns `None` if there is no such address, or the member does not support transfers.
-    pub(crate) fn of(node_id: &NodeId, member: &Member) -> Option<Peer> {
+    pub(crate) fn of(node_id: &NodeId, member: &Member) -> Option<ValidatedPeer> {
         let contact = &member.contact;
-        let peer = Peer {
+        let peer = ValidatedPeer {
             node_id: node_id.clone(),
             path: contact.path?,
             token: contact.token,

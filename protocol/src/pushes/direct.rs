@@ -5,7 +5,7 @@
 
 use crate::members::Member;
 use crate::pushes::Inputs;
-use crate::pushes::outgoing::Peer;
+use crate::pushes::outgoing::Recipient;
 use crate::pushes::tree::Recipients;
 use crate::tuning::{QUEUED_PEERS, push_window};
 
@@ -14,7 +14,7 @@ const PUSH_OVERHEAD: usize = 256;
 
 /// Returns whether a change of `len` bytes should go to these recipients, some of which are direct.
 pub(super) fn is_suitable(
-    recipients: &Recipients<Peer<'_>>,
+    recipients: &Recipients<Recipient<'_>>,
     len: usize,
     inputs: Inputs<'_>,
 ) -> bool {
@@ -22,7 +22,7 @@ pub(super) fn is_suitable(
     let members = recipients.all().map(|(_, member)| member);
 
     // An older node would forward the push, and a relay may have a path that this node lacks.
-    let is_ready = |(_, member): &Peer<'_>| accepts_direct_push(member, inputs);
+    let is_ready = |(_, member): &Recipient<'_>| accepts_direct_push(member, inputs);
     let are_ready = !recipients.expects_gaps && recipients.direct.iter().all(is_ready);
 
     // One slow member is just as slow behind a relay, whereas several point to this node's uplink.

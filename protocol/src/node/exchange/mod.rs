@@ -24,7 +24,7 @@ use crate::id::NodeId;
 use crate::limits::Limits;
 use crate::members::smooth;
 use crate::message::Part;
-use crate::path::{Peer, Target};
+use crate::path::{Target, ValidatedPeer};
 use crate::time::Timestamp;
 use crate::transfers::{Pace, Settings};
 use crate::tuning::{
@@ -169,7 +169,7 @@ impl Exchanges {
     pub(crate) fn record(
         &mut self,
         nonce: u64,
-        peer: Peer,
+        peer: ValidatedPeer,
         part: Part,
         progressed: bool,
         now: Timestamp,

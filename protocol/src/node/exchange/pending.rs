@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::digest::Layout;
 use crate::id::NodeId;
 use crate::message::{Token, Window};
-use crate::path::{Peer, Target};
+use crate::path::{Target, ValidatedPeer};
 use crate::time::Timestamp;
 use crate::transfers::Arrivals;
 use crate::wire::Version;
@@ -87,7 +87,7 @@ pub(crate) struct Pending {
     /// Smoothed round-trip time to the peer, if known.
     pub(crate) round_trip: Option<Duration>,
     /// The node that is replying, or `None` until the first part arrives.
-    pub(crate) responder: Option<Peer>,
+    pub(crate) responder: Option<ValidatedPeer>,
     /// When the request was sent, and which parts of the reply have arrived.
     pub(crate) reply: Arrivals,
     /// Whether another message from the peer has delivered logs since this request was sent.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::members::Member;
 use crate::message::Token;
 use crate::node::{Origin, Path, Target, View};
-use crate::path::Peer;
+use crate::path::ValidatedPeer;
 use crate::tuning::PATH_LIFETIME;
 use crate::wire::{Version, VersionRange};
 
@@ -44,7 +44,7 @@ impl View<'_> {
     }
 
     /// Returns the target for a peer that has just replied, which prefers the path of that reply.
-    pub(in crate::node) fn target_of(self, peer: &Peer) -> Target {
+    pub(in crate::node) fn target_of(self, peer: &ValidatedPeer) -> Target {
         let addrs = self.usable_addrs(&peer.node_id);
         Target { node_id: Some(peer.node_id.clone()), addrs, last_path: Some(peer.path) }
     }

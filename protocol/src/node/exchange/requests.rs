@@ -15,7 +15,7 @@ use crate::node::exchange::draft::DigestDraft;
 use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
-use crate::path::Peer;
+use crate::path::ValidatedPeer;
 use crate::tuning::{MEASUREMENT_COOLDOWN, MIN_WINDOW};
 use crate::wire::{EncodeOptions, size};
 
@@ -223,7 +223,7 @@ impl Node {
     }
 
     /// Returns the options of a continuation, whose window adapts to the peer's link.
-    fn train_options(&mut self, peer: &Peer) -> RequestOptions {
+    fn train_options(&mut self, peer: &ValidatedPeer) -> RequestOptions {
         let round_trip = self.members.measured_round_trip(&peer.node_id);
         let window = Window::new(self.exchanges.train_window(&peer.node_id, round_trip, self.now));
         let version = self.view().version_towards(peer.versions);
@@ -356,7 +356,12 @@ impl Node {
     }
 
     /// Sends a continuation for this range, unless too many are outstanding.
-    pub(in crate::node) fn request_more(&mut self, peer: &Peer, start: &str, end: Option<&str>) {
+    pub(in crate::node) fn request_more(
+        &mut self,
+        peer: &ValidatedPeer,
+        start: &str,
+        end: Option<&str>,
+    ) {
         if self.exchanges.admit_continuation(&peer.node_id, start) {
             self.out.counters.pulls += 1;
             let target = self.view().target_of(peer);

@@ -9,7 +9,7 @@ use crate::digest::{Digest, Heartbeats, Layout, LogState, Scope, Versions};
 use crate::log::Progress;
 use crate::message::{Content, Header, Message, Token, Window};
 use crate::node::exchange::requests::RequestedLog;
-use crate::node::exchange::send::{Outgoing, Role};
+use crate::node::exchange::send::{GossipPlan, Role};
 use crate::node::exchange::{Purpose, RequestOptions};
 use crate::node::receive::{Context, Dropped, Findings};
 use crate::node::replication::ledger::Account;
@@ -123,7 +123,7 @@ impl Node {
 
         let role = Role::Reply(Some(Window::new(self.exchanges.gossip_window())));
         let version = self.view().version_towards(header.versions);
-        let mut reply = Outgoing::new(role, reply_header, version, logs, self.granted(window));
+        let mut reply = GossipPlan::new(role, reply_header, version, logs, self.granted(window));
         let offers = reply.offers && context.may_pull();
         if offers && window.is_closed() {
             // A closed window admits no deltas, not even offers.
@@ -131,8 +131,8 @@ impl Node {
             reply.logs.clear();
         }
 
-        let outgoing = Outgoing { offers, have, is_truncated, limit, ..reply };
-        let encoded = self.encode(peer, outgoing);
+        let plan = GossipPlan { offers, have, is_truncated, limit, ..reply };
+        let encoded = self.encode(peer, plan);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
 
@@ -176,9 +176,9 @@ impl Node {
             let own_header = self.view().reply_header(origin, header.nonce, None);
             let peer = &*header.sender.node_id;
             let follow_up =
-                Outgoing::new(Role::Push, own_header, version, logs, self.granted(window));
+                GossipPlan::new(Role::Push, own_header, version, logs, self.granted(window));
             let offers = follow_up.offers && context.may_pull();
-            let encoded = self.encode(peer, Outgoing { offers, ..follow_up });
+            let encoded = self.encode(peer, GossipPlan { offers, ..follow_up });
             self.send(peer, &self.view().reply_to(origin), encoded);
         }
 

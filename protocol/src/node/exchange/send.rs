@@ -39,7 +39,7 @@ impl Role {
 }
 
 /// The content to encode, which may take several messages.
-pub(in crate::node) struct Outgoing<'a> {
+pub(in crate::node) struct GossipPlan<'a> {
     pub(in crate::node) header: Header<'a>,
     pub(in crate::node) version: Version,
     pub(in crate::node) role: Role,
@@ -58,7 +58,7 @@ pub(in crate::node) struct Outgoing<'a> {
     pub(in crate::node) next_part: usize,
 }
 
-impl<'a> Outgoing<'a> {
+impl<'a> GossipPlan<'a> {
     /// Creates content that consists of up to `budget` bytes of these logs, without a digest.
     pub(in crate::node) fn new(
         role: Role,
@@ -66,8 +66,8 @@ impl<'a> Outgoing<'a> {
         version: Version,
         logs: Vec<LogToSend<'a>>,
         budget: usize,
-    ) -> Outgoing<'a> {
-        Outgoing {
+    ) -> GossipPlan<'a> {
+        GossipPlan {
             header,
             version,
             role,
@@ -115,11 +115,11 @@ impl Node {
     }
 
     /// Returns the room for deltas in the next slice. `bare` is the header after the first message.
-    fn slice_budget(&self, outgoing: &Outgoing<'_>, bare: &Header<'_>) -> TrainBudget {
-        let Outgoing { budget, limit, offers, .. } = *outgoing;
+    fn slice_budget(&self, plan: &GossipPlan<'_>, bare: &Header<'_>) -> TrainBudget {
+        let GossipPlan { budget, limit, offers, .. } = *plan;
         let overhead = size::message_overhead(bare);
-        let digest_len = outgoing.have.as_ref().map_or(0, size::digest);
-        let first_overhead = size::message_overhead(&outgoing.header) + digest_len;
+        let digest_len = plan.have.as_ref().map_or(0, size::digest);
+        let first_overhead = size::message_overhead(&plan.header) + digest_len;
 
         let slice = budget.min(BYTES_PER_STEP.max(self.link.preferred_message_len));
         let mut train_budget =
@@ -140,14 +140,14 @@ impl Node {
     }
 
     /// Encodes one slice of the content for a peer. Pass the result to [`Node::send`].
-    pub(in crate::node) fn encode(&self, peer: &str, outgoing: Outgoing<'_>) -> Encoded {
+    pub(in crate::node) fn encode(&self, peer: &str, plan: GossipPlan<'_>) -> Encoded {
         // Only the first message carries the report about the recipient. The same goes for this
         // node's place, because the recipient drops the request's member set after that message.
-        let sender = SenderEntry { place: None, ..outgoing.header.sender.clone() };
-        let bare = Header { sender, about_you: None, ..outgoing.header.clone() };
-        let mut train_budget = self.slice_budget(&outgoing, &bare);
-        let Outgoing { header, version, role, mut have, logs, is_truncated, .. } = outgoing;
-        let Outgoing { budget, limit, next_part, offers, .. } = outgoing;
+        let sender = SenderEntry { place: None, ..plan.header.sender.clone() };
+        let bare = Header { sender, about_you: None, ..plan.header.clone() };
+        let mut train_budget = self.slice_budget(&plan, &bare);
+        let GossipPlan { header, version, role, mut have, logs, is_truncated, .. } = plan;
+        let GossipPlan { budget, limit, next_part, offers, .. } = plan;
 
         let mut train = if next_part == 0 {
             Train::pack(logs, train_budget, self.rounds.rotation, self.now)
@@ -236,13 +236,13 @@ impl Node {
         let view = self.view();
         let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
-        let outgoing = Outgoing {
+        let plan = GossipPlan {
             offers: reply.offers,
             next_part: reply.next_part,
-            ..Outgoing::new(reply.role, header, reply.version, logs, reply.left)
+            ..GossipPlan::new(reply.role, header, reply.version, logs, reply.left)
         };
 
-        let encoded = self.encode(&peer, outgoing);
+        let encoded = self.encode(&peer, plan);
         self.send(&peer, &target, encoded);
     }
 }

@@ -20,9 +20,9 @@ fn exchanges(link: LinkLimits) -> Exchanges {
     Exchanges::new(&Limits::default(), Settings::new(&Limits::default(), link, INTERVAL))
 }
 
-fn peer(name: &str) -> Peer {
+fn peer(name: &str) -> ValidatedPeer {
     let path = Path { remote: SocketAddr::from(([10, 0, 0, 1], 7_280)), handle: 0 };
-    Peer { node_id: name.into(), path, token: Token::NONE, versions: VersionRange::BUILD }
+    ValidatedPeer { node_id: name.into(), path, token: Token::NONE, versions: VersionRange::BUILD }
 }
 
 fn window(exchanges: &mut Exchanges, name: &str) -> usize {

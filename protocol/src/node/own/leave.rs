@@ -13,7 +13,7 @@ use crate::members::Member;
 use crate::message::GossipKind;
 use crate::node::Node;
 use crate::node::exchange::requests::RequestedLog;
-use crate::node::exchange::send::{Outgoing, Role};
+use crate::node::exchange::send::{GossipPlan, Role};
 use crate::node::exchange::{Pending, Purpose, RequestOptions};
 use crate::node::receive::Context;
 use crate::node::timers::Timer;
@@ -71,7 +71,7 @@ impl Node {
             let tail = view.own_to_send(before_leave)?;
             let version = view.version_for(Some(peer));
             let budget = self.link.preferred_message_len;
-            let push = Outgoing::new(Role::Push, view.header(0, 0), version, vec![tail], budget);
+            let push = GossipPlan::new(Role::Push, view.header(0, 0), version, vec![tail], budget);
             Some((peer.clone(), target, self.encode(peer, push)))
         };
 
@@ -135,8 +135,8 @@ impl Node {
         let budget = self.link.preferred_message_len;
         let role = Role::Request(options.window);
         let header = view.header(nonce, token.echo());
-        let request = Outgoing::new(role, header, options.version, tail, budget);
-        let encoded = self.encode(peer, Outgoing { have: Some(have), ..request });
+        let request = GossipPlan::new(role, header, options.version, tail, budget);
+        let encoded = self.encode(peer, GossipPlan { have: Some(have), ..request });
 
         let pending = Pending::new(
             target.clone(),

@@ -8,7 +8,7 @@ use crate::digest::{Digest, LogState};
 use crate::id::NodeId;
 use crate::members::{Member, Members};
 use crate::message::{Content, Gossip, Header, Message, PullStep, Window};
-use crate::path::Peer;
+use crate::path::ValidatedPeer;
 use crate::transfers::Transfer;
 use crate::transfers::reader::status::missing_bytes;
 use crate::tuning::{CREDIT_ROUND_TRIPS, MAX_GOSSIPED_LEN};
@@ -17,7 +17,7 @@ use crate::wire::{Annex, EncodeOptions, Held, MAX_HELD, Version, size};
 /// A message to send to a source.
 #[derive(Clone, Debug)]
 pub(crate) struct Pull {
-    pub(crate) peer: Peer,
+    pub(crate) peer: ValidatedPeer,
     /// Identifies the pull. Its credits and its receipt have the same nonce.
     pub(crate) nonce: u64,
     pub(super) step: PullStep,

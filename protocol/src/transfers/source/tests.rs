@@ -147,7 +147,7 @@ pub(super) fn request(reader: &str, step: PullStep) -> Request {
 }
 
 /// The recipient and the kind of each message, as a reader decodes it.
-fn describe(outgoing: Outgoing) -> impl Iterator<Item = String> {
+fn describe(outgoing: ReplyMessages) -> impl Iterator<Item = String> {
     outgoing.messages.into_iter().map(move |bytes| {
         let packet = Packet::decode(&bytes, &DecodeLimits::default()).unwrap();
         let message = packet.message().unwrap();

@@ -59,8 +59,8 @@ impl Fixture {
         self.members.get_mut(id).unwrap()
     }
 
-    fn peer(&mut self, id: &str) -> Peer {
-        Peer::of(&id.into(), self.member(id)).unwrap()
+    fn peer(&mut self, id: &str) -> ValidatedPeer {
+        ValidatedPeer::of(&id.into(), self.member(id)).unwrap()
     }
 
     /// Begins a new transfer with offers from these peers, and returns the chosen source.

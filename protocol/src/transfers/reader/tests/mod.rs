@@ -86,9 +86,14 @@ impl Fixture {
     }
 }
 
-fn peer(node_id: &str) -> Peer {
+fn peer(node_id: &str) -> ValidatedPeer {
     let path = Path { remote: ([192, 0, 2, 1], 7_280).into(), handle: 0 };
-    Peer { node_id: node_id.into(), path, token: Token::NONE, versions: VersionRange::BUILD }
+    ValidatedPeer {
+        node_id: node_id.into(),
+        path,
+        token: Token::NONE,
+        versions: VersionRange::BUILD,
+    }
 }
 
 const VALUE_LEN: usize = 1_000;

@@ -71,7 +71,7 @@ fn a_peer_that_keeps_opening_streams_leaves_only_a_few_expected() {
 fn the_backoff_is_limited_and_a_new_token_skips_it_only_once() {
     let now = Timestamp::ZERO;
     let mut pulls = open_pull(Flow::Train);
-    let with_new_token = Peer { token: Token::new(7), ..peer("a") };
+    let with_new_token = ValidatedPeer { token: Token::new(7), ..peer("a") };
     let empty = PulledPart { bytes: 0, progressed: false, ..useful_part(0) };
 
     for failures in 0..20 {
