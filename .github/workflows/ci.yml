@@ -42,13 +42,13 @@ jobs:
     timeout-minutes: 120
     # .ci/run installs Debian packages, and its tests need network namespaces and IPv6.
     container:
-      # Pinned, because cargo-semver-checks (.ci/parts/api) reads only some versions of rustdoc's JSON.
+      # Pinned, because each Clippy release adds warnings.
       image: rust:1.95.0-bookworm
       options: --init --privileged --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v5
         with:
-          # Some checks build the released commits.
+          # Some checks build the last release.
           fetch-depth: 0
           persist-credentials: false
       - name: Prepare the container
@@ -59,7 +59,7 @@ jobs:
           apt-get install -y -qq python3-pip zstd
       - uses: Swatinem/rust-cache@v2
         with:
-          # The scripts pin the tools and the releases that this directory holds.
+          # The scripts pin the tools and the release that this directory holds.
           cache-directories: ~/.cache/chitchat-ci
           key: ${{ hashFiles('.ci/lib.sh', '.ci/parts/*') }}
           # The scheduled run builds other versions of the dependencies.

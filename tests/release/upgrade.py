@@ -2,22 +2,30 @@
 
 After each step, every node writes and deletes, and all must hold exactly the same keys. So large
 values cross in both directions, in joins and as writes, and each build relays what the other one
-has signed. The commands of each build talk to the agents of the other. If the release has a state
-folder, each build must find the keys that the other one has stored. The same goes for the file
-of `watch --remember`.
+has signed. The commands of each build talk to the agents of the other. Each build must find the
+keys that the other one has stored, and the broadcasts in its file of `watch --remember`.
+
+The other nodes keep writing while one restarts. The first to be upgraded has only released seeds,
+and the first to be rolled back only upgraded ones. No node may be marked dead, or log a warning.
 """
 
 import argparse
 import base64
 import json
 import random
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 from agents import Cluster, temporary_cluster, until
 
 NAMES = ("a", "b", "c")
 # Bytes of the large value, near the limit of each transport.
-LARGE = {"quic": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "udp": 50_000}
+LARGE = {"quic": 900_000, "auto": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "udp": 50_000}
+# Seconds between two writes of a node during a restart.
+WRITE_GAP = 0.05
 
 
 def write_and_compare(cluster: Cluster, clients: dict[str, Path], step: int) -> None:
@@ -39,11 +47,42 @@ def write_and_compare(cluster: Cluster, clients: dict[str, Path], step: int) -> 
         cluster.output(client, "get", "--socket", f"{name}.sock", NAMES[0], f"step-{step}")
 
 
+@contextmanager
+def writing(cluster: Cluster, names: list[str]) -> Iterator[None]:
+    """Lets these nodes overwrite a key again and again."""
+    is_done = threading.Event()
+
+    def write() -> None:
+        count = 0
+        while not is_done.wait(WRITE_GAP):
+            count += 1
+            for name in names:
+                cluster.request(name, "/v1/keys", {"set": {"count": str(count)}})
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            is_done.set()
+        writer.result()
+
+
+def is_complete(cluster: Cluster) -> bool:
+    return all(len(cluster.live_keys(name)) == len(NAMES) for name in NAMES)
+
+
+def check_logs(cluster: Cluster) -> None:
+    for name in NAMES:
+        for line in (cluster.folder / f"{name}.log").read_text().splitlines():
+            if any(word in line for word in (" WARN ", " ERROR ", "marked dead")):
+                raise RuntimeError(f"{name} has logged over {cluster.transport}: {line}")
+
+
 def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
     with temporary_cluster(transport) as cluster:
         cluster.issue(released, *NAMES)
-        has_state = "--state-dir" in cluster.output(released, "agent", "--help")
-        flags = {name: ["--state-dir", f"{name}.state"] if has_state else [] for name in NAMES}
+        flags = {name: ["--state-dir", f"{name}.state"] for name in NAMES}
         for name in NAMES:
             cluster.start(released, name, *flags[name])
         clients = dict.fromkeys(NAMES, current)
@@ -51,12 +90,15 @@ def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
         steps = [(name, build) for build in (current, released) for name in NAMES]
         for step, (name, build) in enumerate(steps, 1):
             keys = cluster.live_keys(name)[name]
-            cluster.stop(name)
-            cluster.start(build, name, *flags[name])
-            if has_state and cluster.live_keys(name)[name] != keys:
+            with writing(cluster, [other for other in NAMES if other != name]):
+                cluster.stop(name)
+                cluster.start(build, name, *flags[name])
+                until(f"{name} has joined", lambda: is_complete(cluster))
+            if cluster.live_keys(name)[name] != keys:
                 raise RuntimeError(f"{name} has lost stored keys in step {step} over {transport}")
             clients[name] = released if build == current else current
             write_and_compare(cluster, clients, step)
+        check_logs(cluster)
     print(f"{transport}: {len(NAMES)} nodes moved to the other build and back", flush=True)
 
 
@@ -74,8 +116,6 @@ def watch_until(cluster: Cluster, build: Path, name: str, last: str) -> list[str
 
 def remember_across_builds(released: Path, current: Path) -> None:
     with temporary_cluster("udp") as cluster:
-        if "--remember" not in cluster.output(released, "watch", "--help"):
-            return
         builds = {"old": released, "new": current}
         for name, build in builds.items():
             cluster.start(build, name)

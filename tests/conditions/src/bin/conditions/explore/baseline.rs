@@ -7,8 +7,6 @@ use std::{env, fs};
 use super::program::output;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-/// The first commit that supports all words of the random cases. It behaves like 0.1.14.
-const OLDEST: &str = "f7d15fa48fa6e292949d0ca9860194ce72120dc6";
 
 /// Returns the path of the program for `--against`, which names a file or a commit.
 pub(super) fn program(against: Option<&str>) -> Result<PathBuf, String> {
@@ -29,23 +27,12 @@ pub(super) fn program(against: Option<&str>) -> Result<PathBuf, String> {
 }
 
 fn last_release() -> Result<String, String> {
-    let release = with_ci_library(r#"echo "${releases[-1]}""#, &[])?;
-    Ok(if has_all_words(&release)? { release } else { OLDEST.to_owned() })
+    with_ci_library(r#"echo "$release""#, &[])
 }
 
 fn named_commit(name: &str) -> Result<String, String> {
-    let commit = git(&["rev-parse", "--verify", "--end-of-options", &format!("{name}^{{commit}}")])
-        .map_err(|error| format!("'{name}' is neither a file nor a commit; {error}"))?;
-
-    if !has_all_words(&commit)? {
-        return Err(format!("'{name}' lacks words that the cases need; use {OLDEST} or later"));
-    }
-    Ok(commit)
-}
-
-fn has_all_words(commit: &str) -> Result<bool, String> {
-    let ancestor = git(&["merge-base", OLDEST, commit]);
-    Ok(ancestor.map_err(|error| format!("{error}; run git fetch --unshallow"))? == OLDEST)
+    git(&["rev-parse", "--verify", "--end-of-options", &format!("{name}^{{commit}}")])
+        .map_err(|error| format!("'{name}' is neither a file nor a commit; {error}"))
 }
 
 /// Builds a commit in our own target directory, so that it shares the compiled dependencies.
@@ -83,7 +70,7 @@ fn git(arguments: &[&str]) -> Result<String, String> {
     output(Command::new("git").current_dir(ROOT).args(arguments))
 }
 
-/// Runs a script that can use `.ci/lib.sh`, which lists the releases and copies them.
+/// Runs a script that can use `.ci/lib.sh`, which names the last release and copies commits.
 fn with_ci_library(script: &str, arguments: &[&str]) -> Result<String, String> {
     let script = format!("source .ci/lib.sh; {script}");
     output(Command::new("bash").current_dir(ROOT).args(["-c", &script, "bash"]).args(arguments))
