@@ -1,6 +1,6 @@
 # Draws the chart. chart.py defines `setup`, and the data of the panels: $defaults and $tuned.
 set encoding utf8
-set terminal svg size 900, 600 font "Helvetica,Arial,sans-serif,14" background "white"
+set terminal svg size 1040, 600 font "Helvetica,Arial,sans-serif,14" background "white"
 set datafile separator ";"
 set datafile columnheaders
 
@@ -8,7 +8,7 @@ set datafile columnheaders
 array colours = [0x666666, 0x0072b2, 0xc45500]
 bold(text) = "{/:Bold ".text."}"
 
-set xrange [0:2.25]
+set xrange [0:2.45]
 set yrange [7.95:-0.55]
 unset border
 unset xtics
@@ -27,7 +27,7 @@ set label 3 "Medians and ranges; each pair has its own scale. Measured with ".se
 array panels = ["$defaults", "$tuned"]
 array titles = ["Both with default settings", "Fast network preset, and iroh-gossip tuned"]
 
-set multiplot layout 1, 2 margins 0.16, 0.995, 0.10, 0.81 spacing 0.02
+set multiplot layout 1, 2 margins 0.17, 0.995, 0.10, 0.81 spacing 0.02
 do for [panel = 1:2] {
     data = panels[panel]
     set label 4 bold(titles[panel]) at graph 0, 1.035 left font ",15"
@@ -41,7 +41,7 @@ do for [panel = 1:2] {
          for [side = 0:1] data using 5 + 4 * side:($1 - 0.19 + 0.38 * side):(strcol(6 + 4 * side)) \
              with labels left offset 0.4, 0 font ",12" notitle, \
          data using (0):1:(panel == 1 ? strcol(2) : "") with labels right offset -1, 0 notitle, \
-         data using (1.4):1:(bold(strcol(12))):(colours[$11 + 1]) \
+         data using (1.45):1:(bold(strcol(12))):(colours[$11 + 1]) \
              with labels left font ",13" textcolor rgb variable notitle
 
     unset key
