@@ -225,41 +225,27 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod address_checks;
-mod background;
-mod broadcast;
-mod builder;
-mod clock;
-#[doc(hidden)]
-pub mod compat;
-mod config;
-mod discovery;
+// The layers, from the bottom up. Each imports only from those before it.
+mod system;
+
+mod types;
+
+mod logging;
+
+mod shared;
+
 mod driver;
-mod error;
+
+mod handle;
+
 // Its examples are tested with the other documents.
 #[cfg(all(doc, not(doctest)))]
 pub mod guide;
-mod handle;
-mod host;
-mod link;
-mod log_limit;
-mod logging;
 #[cfg(feature = "metrics")]
 pub mod metrics;
-mod placement;
-mod platform;
-mod readers;
-mod seeds;
-mod shared;
 mod spawn;
-mod stats;
-mod stealable;
-mod synced;
-mod taken_address;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod value_limit;
-mod watchdog;
 
 /// QUIC with a fallback to TLS over TCP.
 #[cfg(feature = "auto")]
@@ -270,17 +256,22 @@ pub mod auto {
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
-    pub use crate::address_checks::address_warnings;
-    pub use crate::background::{lookup_host, restart_on_panic, run_blocking, warn_if_hung};
-    pub use crate::clock::is_virtual_time;
-    pub use crate::discovery::has_untrusted_member_at;
-    pub use crate::logging::{Span, fallback_hint};
-    pub use crate::seeds::{
+    pub use crate::driver::address_checks::address_warnings;
+    pub use crate::handle::discovery::has_untrusted_member_at;
+    pub use crate::handle::seeds::{
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
         remembered_seeds,
     };
-    pub use crate::stealable::{runtime_with_several_workers, stealable, vacate_lifo_slot};
-    pub use crate::value_limit::{explain_state_limit, explain_value_limit, value_limit_warning};
+    pub use crate::handle::value_limit::{
+        explain_state_limit, explain_value_limit, value_limit_warning,
+    };
+    pub use crate::logging::{Span, fallback_hint};
+    pub use crate::shared::broadcast::expiring_keys::{ID_KEY, RelayedKey};
+    pub use crate::system::background::{
+        lookup_host, restart_on_panic, run_blocking, warn_if_hung,
+    };
+    pub use crate::system::clock::is_virtual_time;
+    pub use crate::system::stealable::{runtime_with_several_workers, stealable, vacate_lifo_slot};
 }
 
 /// The queue of a reader of broadcasts, for the agent's `watch`. Not part of the API.
@@ -288,26 +279,29 @@ pub mod __internal {
 pub mod __backlog {
     pub use chitchat_protocol::Timestamp;
 
-    pub use crate::broadcast::order::Position;
-    pub use crate::broadcast::queue::{Delivery, Queue, Queued};
-    pub use crate::broadcast::record::Id;
+    pub use crate::shared::broadcast::order::Position;
+    pub use crate::shared::broadcast::queue::{Delivery, Queue, Queued};
+    pub use crate::shared::broadcast::record::Id;
 }
 
-pub use broadcast::{Broadcast, BroadcastError, BroadcastStream};
-pub use builder::ChitchatConfigBuilder;
-pub use config::{ChitchatConfig, FailureDetectorConfig};
-pub use error::{CloseReason, ConfigError, Error, SpawnError};
+pub use handle::readers::broadcasts::BroadcastStream;
+pub use handle::readers::live_values::{LiveEntry, LiveValues};
+pub use handle::readers::live_values_watcher::LiveValuesWatcher;
+pub use handle::readers::stream::{EventStream, NoticeStream};
+pub use handle::readers::subscribe::{KeyEvent, PrefixSubscription};
+pub use handle::readers::value_watcher::ValueWatcher;
 pub use handle::{ChitchatHandle, JoinReport, WeakChitchatHandle};
-pub use placement::{Candidate, rank};
-pub use readers::live_values::{LiveEntry, LiveValues};
-pub use readers::live_values_watcher::LiveValuesWatcher;
-pub use readers::ring::Lagged;
-pub use readers::stream::{EventStream, NoticeStream, OperatorNotice};
-pub use readers::subscribe::{KeyEvent, PrefixSubscription};
-pub use readers::value_watcher::ValueWatcher;
-pub use readers::watch::Watcher;
+pub use shared::ring::Lagged;
+pub use shared::watcher::Watcher;
 pub use spawn::spawn;
-pub use stats::{BroadcastStats, ReportCounts, SeedStats, SendErrors, Stats};
+pub use types::broadcast::Broadcast;
+pub use types::broadcast_error::BroadcastError;
+pub use types::builder::ChitchatConfigBuilder;
+pub use types::config::{ChitchatConfig, FailureDetectorConfig};
+pub use types::error::{CloseReason, ConfigError, Error, SpawnError};
+pub use types::notice::OperatorNotice;
+pub use types::placement::{Candidate, rank};
+pub use types::stats::{BroadcastStats, ReportCounts, SeedStats, SendErrors, Stats};
 
 pub use bytes;
 pub use chitchat_protocol as protocol;

@@ -9,15 +9,16 @@ use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
 use tracing::Instrument as _;
 
-use crate::clock::{Clock, WallClock, is_virtual_time};
-use crate::config::ChitchatConfig;
-use crate::driver::{Driver, issue_credential};
-use crate::error::{CloseReason, ConfigError, SpawnError};
+use crate::driver::{Driver, issue_credential, run_broadcasts};
 use crate::handle::ChitchatHandle;
-use crate::link::{Receiver, Sender};
+use crate::handle::value_limit::value_limit_warning;
 use crate::shared::Shared;
-use crate::stealable::{stealable, vacate_lifo_slot};
-use crate::value_limit::value_limit_warning;
+use crate::system::clock::{Clock, WallClock, is_virtual_time};
+use crate::system::link::{Receiver, Sender};
+use crate::system::stealable::{stealable, vacate_lifo_slot};
+use crate::system::watchdog::{self, Task};
+use crate::types::config::ChitchatConfig;
+use crate::types::error::{CloseReason, ConfigError, SpawnError};
 
 /// Starts a node on the given transport, and returns a handle to it.
 ///
@@ -52,13 +53,10 @@ pub async fn spawn<T: Transport>(
     transport: T,
 ) -> Result<ChitchatHandle, SpawnError> {
     let (handle, task) = prepare(config, transport).await?;
-    tokio::spawn(crate::watchdog::watch(task, handle.gossip_interval()));
+    tokio::spawn(watchdog::watch(task, handle.gossip_interval()));
     vacate_lifo_slot();
     Ok(handle)
 }
-
-/// The task that drives a node.
-pub(crate) type Task = BoxFuture<'static, ()>;
 
 /// Opens the transport and creates the node, without running its task.
 pub(crate) async fn prepare<T: Transport>(
@@ -77,7 +75,7 @@ pub(crate) async fn prepare<T: Transport>(
     let mut options = OpenOptions::new(Arc::clone(&protocol.cluster_id), node_id, listen.clone());
     options.advertise.clone_from(&protocol.advertise_addrs);
 
-    crate::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
+    crate::system::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
     let (sender, receiver) = transport.open(options).instrument(span.clone()).await?;
     create(config, Arc::new(sender), Box::new(receiver), span).await
 }
@@ -182,7 +180,7 @@ impl Drop for CloseOnDrop {
 ///
 /// When the driver stops or either of them panics, this closes the node with that reason.
 async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
-    let broadcasts = stealable(crate::broadcast::run(Arc::clone(&close_on_drop.0)));
+    let broadcasts = stealable(run_broadcasts(Arc::clone(&close_on_drop.0)));
     let driver = Box::pin(async {
         tokio::select! {
             biased;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use chitchat::compat::ID_KEY;
+use chitchat::__internal::ID_KEY;
 use chitchat::{ChitchatConfigBuilder, ConfigError, Limits, protocol};
 use serde::{Deserialize, Serialize};
 use tracing::warn;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::compat::ID_KEY;
+use chitchat::__internal::ID_KEY;
 use chitchat::{NodeId, NodeStatus};
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Shows the expiring keys of a node's earlier runs, as dead nodes under their old ids.
 //!
 //! The native state has only the current run of a node. After a restart, the library relays each
-//! expiring key of the ended run as a broadcast (`chitchat/src/compat/keys.rs`). Until
+//! expiring key of the ended run as a broadcast (`chitchat/src/shared/broadcast/expiring_keys.rs`). Until
 //! those broadcasts arrive, each node shows its own last copy of that run. Otherwise a key would
 //! disappear briefly, and listeners would report it a second time.
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::compat::RelayedKey;
+use chitchat::__internal::RelayedKey;
 use chitchat::{Broadcast, BroadcastStream};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use chitchat::compat::ID_KEY;
+use chitchat::__internal::ID_KEY;
 use serde::{Deserialize, Serialize};
 
 /// One run of a node. All nodes of this crate see it exactly as it was configured.

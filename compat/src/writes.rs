@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use chitchat::compat::ID_KEY;
+use chitchat::__internal::ID_KEY;
 use chitchat::{ChitchatHandle, ClusterStateSnapshot, Error, WeakChitchatHandle, WriteError};
 use tokio::sync::Notify;
 use tracing::error;

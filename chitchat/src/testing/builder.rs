@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep_until};
 use super::cluster::Cluster;
 use super::node::TestNode;
 use super::runtime::require_virtual_time;
-use crate::builder::ChitchatConfigBuilder;
-use crate::config::ChitchatConfig;
+use crate::types::builder::ChitchatConfigBuilder;
+use crate::types::config::ChitchatConfig;
 
 /// The wall clock at the start of a cluster, in milliseconds since 1970: a day in 2027.
 const START_MS: u64 = 1_800_000_000_000;

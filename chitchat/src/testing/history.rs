@@ -8,7 +8,7 @@ use std::time::Duration;
 use chitchat_protocol::Event;
 use tokio::time::Instant;
 
-use crate::readers::stream::EventStream;
+use crate::handle::readers::stream::EventStream;
 
 /// Maximum number of entries. The oldest are dropped.
 const MAX_ENTRIES: usize = 20_000;

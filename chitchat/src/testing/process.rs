@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use crate::spawn::Task;
+use crate::system::watchdog::Task;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {

@@ -9,6 +9,7 @@ mod config;
 mod discovery;
 mod former_names;
 mod large_changes;
+mod layers;
 mod lifecycle;
 mod live_values;
 mod log;

@@ -1,0 +1,47 @@
+//! What the agent and its API read and record about a node's seeds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::handle::ChitchatHandle;
+use crate::shared::seeds::{Seed, has_only_remembered, pass_optional_addrs};
+
+/// A problem with the DNS lookups of a seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LookupTrouble {
+    /// The last lookup failed.
+    Failing,
+    /// The last lookup was slow, or is still running.
+    Slow,
+}
+
+/// Returns the seeds whose lookups are failing or slow.
+#[must_use]
+pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTrouble> {
+    let core = node.shared().core_even_if_closed();
+    let troubled = core.seeds.by_name.iter().filter(|(_, seed)| seed.is_failing() || seed.is_slow);
+    let trouble =
+        |seed: &Seed| if seed.is_failing() { LookupTrouble::Failing } else { LookupTrouble::Slow };
+    troubled.map(|(name, seed)| (Arc::clone(name), trouble(seed))).collect()
+}
+
+/// Marks the seeds that were only stored as peers before a restart, which makes them optional.
+pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
+    let shared = node.shared();
+    let mut core = shared.core_even_if_closed();
+    core.seeds.remembered = seeds.iter().cloned().collect();
+    pass_optional_addrs(&mut core);
+    shared.wake.notify_one();
+}
+
+/// Returns the seeds that were [only stored as peers](mark_remembered_seeds).
+#[must_use]
+pub fn remembered_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
+    node.shared().core_even_if_closed().seeds.remembered.clone()
+}
+
+/// Returns whether the node has no live peer, and only remembered seeds can lead it to one.
+#[must_use]
+pub fn has_only_remembered_seeds(node: &ChitchatHandle) -> bool {
+    has_only_remembered(&node.shared().core_even_if_closed())
+}

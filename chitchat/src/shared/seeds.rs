@@ -1,0 +1,236 @@
+//! The *seeds*, which are the addresses through which a node joins its cluster.
+//!
+//! A starting node waits briefly for its seeds before it considers its view complete (*synced*). It
+//! does not wait for *optional* seeds, which are unlikely to reply.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat_protocol::Notice;
+use chitchat_transport::{AddressFamily, Report, UnreachableReason};
+use tokio::time::Instant;
+
+use super::{Core, Publication, Shared};
+use crate::system::host::NamedZone;
+use crate::types::error::CloseReason;
+use crate::types::notice::OperatorNotice;
+
+/// How long the lookups of a name must keep failing before that is reported. Resolvers fail now and
+/// then, and containers that start together get their names one after the other.
+pub(crate) const FAILURE_GRACE: Duration = Duration::from_secs(10);
+/// How long a node that is its own only configured seed waits for its remembered seeds. Their hosts
+/// may still be booting, but they may also be gone for good.
+const REMEMBERED_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A node's seeds, indexed by `host:port`, and the results of resolving them.
+#[derive(Debug, Default)]
+pub(crate) struct Seeds {
+    pub(crate) by_name: BTreeMap<Arc<str>, Seed>,
+    /// The seeds that were not configured, but stored as peers before a restart. They are optional.
+    pub(crate) remembered: BTreeSet<String>,
+    /// The addresses that have a closed port or no route. They are optional too.
+    unreachable: BTreeSet<SocketAddr>,
+    /// Whether a peer is running, but it and this node do not accept each other.
+    has_met_rejection: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Seed {
+    /// Empty until it is resolved. A seed that no longer resolves keeps its last addresses.
+    pub(crate) addrs: BTreeSet<SocketAddr>,
+    /// The start of the first lookup that has failed since the last success.
+    pub(crate) failing_since: Option<Instant>,
+    /// Whether those failures have been reported.
+    pub(crate) is_failure_reported: bool,
+    /// Whether a slow lookup has been reported, and no quick one has followed.
+    pub(crate) is_slow: bool,
+    /// The start of the lookup that returned `addrs`. Results of earlier lookups are ignored.
+    pub(crate) asked_at: Option<Instant>,
+}
+
+impl Seed {
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failing_since.is_some()
+    }
+}
+
+impl Seeds {
+    /// Replaces the list of seeds.
+    ///
+    /// IP addresses are usable immediately, and names that remain keep their resolved addresses.
+    pub(crate) fn replace(&mut self, names: &[String]) {
+        let kept: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        self.by_name.retain(|name, _| kept.contains(&**name));
+        for name in kept {
+            let addr = name.parse().ok().map(chitchat_transport::canonical);
+            self.by_name.entry(name.into()).or_default().addrs.extend(addr);
+        }
+    }
+
+    /// Returns the addresses of all seeds, sorted and without duplicates.
+    pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
+        let addrs: BTreeSet<_> = self.by_name.values().flat_map(|seed| &seed.addrs).collect();
+        addrs.into_iter().copied().collect()
+    }
+
+    /// Returns the seeds that were not merely remembered.
+    fn configured(&self) -> impl Iterator<Item = (&Arc<str>, &Seed)> {
+        self.by_name.iter().filter(|(name, _)| !self.remembered.contains(&***name))
+    }
+
+    /// Returns whether the configuration lists this address itself, rather than a name that has it.
+    pub(crate) fn lists(&self, addr: &SocketAddr) -> bool {
+        let is_address =
+            |name: &str| name.parse::<SocketAddr>().is_ok() || NamedZone::parse(name).is_some();
+        self.configured().any(|(name, seed)| seed.addrs.contains(addr) && is_address(name))
+    }
+
+    /// Returns whether a configured seed has this address.
+    pub(crate) fn is_configured(&self, addr: &SocketAddr) -> bool {
+        self.configured().any(|(_, seed)| seed.addrs.contains(addr))
+    }
+
+    /// Returns whether this address is a seed only because a peer had it before a restart.
+    pub(crate) fn only_remembers(&self, addr: &SocketAddr) -> bool {
+        self.by_name.values().any(|seed| seed.addrs.contains(addr)) && !self.is_configured(addr)
+    }
+
+    /// Returns the addresses that a starting node does not wait for.
+    fn optional_addrs(&self) -> Vec<SocketAddr> {
+        let configured: BTreeSet<_> = self.configured().flat_map(|(_, seed)| &seed.addrs).collect();
+
+        let mut addrs = self.addrs();
+        addrs.retain(|addr| self.unreachable.contains(addr) || !configured.contains(addr));
+        addrs
+    }
+
+    pub(crate) fn are_resolved(&self) -> bool {
+        self.by_name.values().all(|seed| !seed.addrs.is_empty())
+    }
+
+    pub(crate) fn has_failing_name(&self) -> bool {
+        self.by_name.values().any(|seed| seed.is_failing() || seed.addrs.is_empty())
+    }
+
+    /// Returns the first time after `after` at which a failing name's [`FAILURE_GRACE`] ends.
+    pub(crate) fn next_end_of_grace(&self, after: Instant) -> Option<Instant> {
+        let ends =
+            self.by_name.values().filter_map(|seed| Some(seed.failing_since? + FAILURE_GRACE));
+        ends.filter(|end| *end > after).min()
+    }
+
+    fn families(&self) -> impl Iterator<Item = AddressFamily> {
+        self.by_name.values().flat_map(|seed| &seed.addrs).map(|addr| AddressFamily::of(*addr))
+    }
+
+    /// Returns the address family that some seeds have, but none of `locals`.
+    pub(crate) fn skipped_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
+        let has_socket = |family| {
+            locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
+        };
+        self.families().find(|family| !has_socket(*family))
+    }
+
+    /// Returns the seeds' address family, if they all have the same and none of `locals` has it.
+    pub(crate) fn missing_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
+        self.skipped_family(locals)
+            .filter(|skipped| self.families().all(|family| family == *skipped))
+    }
+
+    pub(crate) fn dns_names(&self) -> Vec<Arc<str>> {
+        self.by_name.keys().filter(|name| name.parse::<SocketAddr>().is_err()).cloned().collect()
+    }
+}
+
+/// Replaces the seeds of a node.
+pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason> {
+    shared.with_core(|core, _| {
+        if core.node.config().seeds == names {
+            return ((), Publication::default());
+        }
+
+        core.seeds.replace(&names);
+        core.node.set_seed_names(names);
+        pass_addrs(core, shared);
+
+        // A node that counted as joined only because it had no seeds now has some to wait for.
+        shared.progress.send_modify(|progress| {
+            progress.joined = core.has_joined();
+            progress.synced &= progress.joined;
+        });
+        shared.seeds_changed.notify_one();
+
+        let snapshot = Arc::new(core.node.snapshot().clone());
+        ((), core.replace(shared, snapshot))
+    })
+}
+
+pub(crate) fn has_only_remembered(core: &Core) -> bool {
+    let Core { node, seeds, .. } = core;
+    !seeds.remembered.is_empty()
+        && seeds.are_resolved()
+        && node.__inspect().is_alone_without(|addr| seeds.only_remembers(addr))
+}
+
+/// Returns whether the node has waited in vain for remembered seeds, and has no others to wait for.
+///
+/// It still contacts them. Time is counted in rounds, so that a pause of the process does not count.
+pub(crate) fn have_remembered_timed_out(core: &Core) -> bool {
+    let rounds = u32::try_from(core.node.counters().rounds).unwrap_or(u32::MAX);
+    let time_awake = core.node.config().gossip_interval.saturating_mul(rounds);
+    time_awake >= REMEMBERED_TIMEOUT && !core.seeds.has_met_rejection && has_only_remembered(core)
+}
+
+/// Records a notice which shows that the remembered seeds are not gone, so that they do not time
+/// out. A node with the wrong credentials or clock would otherwise count as a cluster of its own.
+pub(crate) fn observe_notice(seeds: &mut Seeds, notice: &OperatorNotice) {
+    seeds.has_met_rejection |= match notice {
+        OperatorNotice::Transport(
+            Report::IdentityRejected { addr, .. } | Report::RejectedByPeer { addr, .. },
+        ) => seeds.only_remembers(addr),
+        OperatorNotice::Node(Notice::NodeRejected { .. }) => true,
+        _ => false,
+    };
+}
+
+/// Returns whether a report only says that a remembered address is unreachable, although the node has
+/// found a peer. That is normal after a restart with new addresses, and needs no warning.
+pub(crate) fn is_about_former_address(core: &Core, report: &Report) -> bool {
+    let Report::Unreachable { node_id: None, addr, .. } = report else { return false };
+    // `live_nodes` includes this node.
+    core.seeds.only_remembers(addr) && core.node.snapshot().live_nodes().nth(1).is_some()
+}
+
+/// Makes a seed optional if the transport reports it as unreachable. It is still contacted.
+pub(crate) fn observe_report(core: &mut Core, report: &Report) {
+    use UnreachableReason::{HostUnreachable, NetworkUnreachable, Prohibited, Rejected};
+
+    let Report::Unreachable { addr, reason, .. } = report else { return };
+    let is_conclusive =
+        matches!(reason, Rejected | HostUnreachable | NetworkUnreachable | Prohibited);
+    if !is_conclusive || core.node.is_synced() {
+        return;
+    }
+
+    let is_seed = core.seeds.by_name.values().any(|seed| seed.addrs.contains(addr));
+    if is_seed && !core.seeds.unreachable.contains(addr) {
+        core.seeds.unreachable.insert(*addr);
+        pass_optional_addrs(core);
+    }
+}
+
+pub(crate) fn pass_optional_addrs(core: &mut Core) {
+    core.node.set_optional_seed_addrs(core.seeds.optional_addrs());
+}
+
+/// Passes the known addresses to the protocol.
+pub(crate) fn pass_addrs(core: &mut Core, shared: &Shared) {
+    let addrs = core.seeds.addrs();
+    shared.tallies.seed_addresses.set(addrs.len() as u64);
+    core.seeds.unreachable.retain(|addr| addrs.binary_search(addr).is_ok());
+    core.node.set_seed_addrs(addrs);
+    pass_optional_addrs(core);
+    shared.wake.notify_one();
+}
