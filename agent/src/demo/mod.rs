@@ -8,6 +8,7 @@
 //!                    links ◄──────────────────── QUIC or TCP ─────────────────────────┘
 //! ```
 
+mod browser;
 mod check;
 mod cluster;
 mod links;
@@ -39,7 +40,7 @@ use check::Check;
 use cluster::{Action, Cluster};
 use settings::{EMBEDDED, NAMES};
 use story::Story;
-use token::{new_token, one_time_redirect, require_token};
+use token::{new_token, require_token};
 
 /// With every link cut, the relays hold more sockets than the 256 that macOS allows by default.
 const OPEN_FILES: u64 = 1_024;
@@ -96,13 +97,12 @@ async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(
     let embedded = cluster.embedded.clone();
     let socket = platform::admin_socket(&cluster.settings(0));
     let token = new_token()?;
-    let redirect_path = format!("/demo/open/{}", new_token()?);
-    let api = router_with(embedded.clone(), Access::full())
-        .merge(require_token(routes::router(cluster, story), &token));
+    let api = router_with(embedded.clone(), Access::full()).merge(routes::router(cluster, story));
+    // A browser cannot add a header to a link or an `EventSource`, so the live page has the token
+    // in its path. A cookie would also be sent to other users' servers on this machine.
     let app = page::router()
-        .merge(one_time_redirect(&redirect_path, format!("/#token={token}")))
-        .nest_service("/operator", api.clone())
-        .fallback_service(api);
+        .nest_service(&format!("/operator/{token}"), api.clone())
+        .fallback_service(require_token(api, &token));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Failure::failed)?;
     let addr = listener.local_addr().map_err(Failure::failed)?;
     let page = format!("http://{addr}/#token={token}");
@@ -118,8 +118,8 @@ async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(
     }
     output::line(&format!("  {}  Ctrl-C", Style::Bold.paint("To stop:")))?;
     output::line("")?;
-    if !args.no_browser && open::that_detached(format!("http://{addr}{redirect_path}")).is_err() {
-        output::line("No browser found: open the address above.")?;
+    if !args.no_browser {
+        browser::open(page).await?;
     }
     tokio::select! {
         () = serve(listener, app, pending()) => Ok(()),

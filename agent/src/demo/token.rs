@@ -1,4 +1,4 @@
-//! The token of a run, without which a request cannot control the demo.
+//! The token of a run, without which a request can neither read nor control the demo.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -8,27 +8,10 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse as _, Redirect, Response};
-use axum::routing::get;
-use tokio::sync::Mutex;
+use axum::response::{IntoResponse as _, Response};
 
 use super::routes::ErrorResponse;
 use crate::exit::Failure;
-
-/// A route that leads to `page`, but only once. The browser gets its address as an argument, which
-/// all users of this machine can see, and so it must not contain the token.
-pub(super) fn one_time_redirect(path: &str, page: String) -> Router {
-    let page = Arc::new(Mutex::new(Some(page)));
-    let open = async move || match page.lock().await.take() {
-        Some(page) => Redirect::to(&page).into_response(),
-        None => ErrorResponse::new(
-            StatusCode::GONE,
-            "this address works once: open the one that was printed",
-        )
-        .into_response(),
-    };
-    Router::new().route(path, get(open))
-}
 
 /// A random secret for an address.
 pub(super) fn new_token() -> Result<String, Failure> {
@@ -43,10 +26,10 @@ pub(super) fn new_token() -> Result<String, Failure> {
 
 pub(super) fn require_token(routes: Router, token: &str) -> Router {
     let expected: Arc<str> = format!("Bearer {token}").into();
-    routes.route_layer(from_fn_with_state(expected, check_token))
+    routes.layer(from_fn_with_state(expected, check_token))
 }
 
-/// Pages of other servers do not know the token, so they cannot use the buttons.
+/// Other users of this machine, and pages of other servers, do not know the token.
 async fn check_token(State(expected): State<Arc<str>>, request: Request, next: Next) -> Response {
     let given = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes());
     if given == Some(expected.as_bytes()) {

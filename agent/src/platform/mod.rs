@@ -4,6 +4,7 @@
 //! nor its clients, and `main.rs` leaves their modules out. For the other modules, `unix.rs` and
 //! `windows.rs` have the same items.
 
+mod connections;
 #[cfg(unix)]
 mod container;
 #[cfg(unix)]
@@ -18,6 +19,7 @@ mod signals;
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
 
+pub(crate) use connections::is_own_client;
 #[cfg(unix)]
 pub(crate) use container::{has_visitor, is_visiting};
 #[cfg(unix)]

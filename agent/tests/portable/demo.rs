@@ -47,6 +47,11 @@ impl Demo {
         serde_json::from_str(body).unwrap_or_default()
     }
 
+    /// What the HTTP API says about a member.
+    pub(crate) fn member(&self, name: &str) -> Value {
+        self.call(&format!("GET /v1/nodes/{name}"), &Value::Null, 200)
+    }
+
     fn node(&self, position: usize) -> Value {
         self.call("GET /demo/overview", &Value::Null, 200)["nodes"][position].take()
     }
@@ -170,10 +175,22 @@ fn routes_check_their_input_and_need_the_token() {
         demo.node(5)["view"]["members"]["node-1"]["keys"][0]["key"] == "large"
     });
 
-    demo.token = "wrong".to_owned();
-    let owner = demo.call("GET /v1/nodes/node-1", &Value::Null, 200);
+    let owner = demo.member("node-1");
     assert_eq!(owner["keys"]["large"], large["value"]);
+    demo.call("PUT /v1/keys/key", &Value::Null, 404);
+
+    demo.token = "wrong".to_owned();
     for route in [
+        "GET /v1/nodes",
+        "GET /v1/nodes/node-1",
+        "GET /v1/self",
+        "GET /v1/watch",
+        "GET /v1/broadcasts/demo",
+        "GET /v1/targets",
+        "GET /metrics",
+        "GET /operator",
+        "GET /operator/v1/nodes",
+        "GET /operator/wrong/v1/nodes",
         "GET /demo/overview",
         "POST /demo/commands",
         "POST /demo/actions/node-1/kill",
@@ -181,7 +198,6 @@ fn routes_check_their_input_and_need_the_token() {
     ] {
         demo.call(route, &Value::Null, 401);
     }
-    demo.call("PUT /v1/keys/key", &Value::Null, 404);
 }
 
 #[cfg(unix)]
@@ -228,7 +244,7 @@ fn commands_reach_the_nodes_however_long_the_temporary_path_is() {
 #[cfg(unix)]
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn the_browser_gets_an_address_that_works_once() {
+fn the_browser_gets_an_address_that_works_once_and_only_for_its_user() {
     use std::os::unix::fs::PermissionsExt;
 
     let folder = tempfile::tempdir().expect("a folder");
@@ -244,8 +260,26 @@ fn the_browser_gets_an_address_that_works_once() {
     block_until("the browser starts", || seen.exists());
     let address = std::fs::read_to_string(seen).expect("an address");
     assert!(!address.contains(&token), "{address}");
+
+    match get_as_another_user(address.trim()) {
+        Some(refusal) => assert!(refusal.starts_with("HTTP/1.0 403 "), "{refusal}"),
+        None => println!("skipped: a request as another user needs root and bash"),
+    }
     let first = get(address.trim());
-    assert!(first.contains(&format!("location: /#token={token}\r\n")), "{first}");
+    assert!(first.contains(&format!("location: {}/#token={token}\r\n", demo.url)), "{first}");
     let second = get(address.trim());
     assert!(second.starts_with("HTTP/1.0 410 ") && !second.contains(&token), "{second}");
+}
+
+#[cfg(unix)]
+fn get_as_another_user(url: &str) -> Option<String> {
+    use std::os::unix::process::CommandExt as _;
+
+    const NOBODY: u32 = 65_534;
+    let (host, path) = url.strip_prefix("http://").expect("HTTP").split_once('/').expect("a path");
+    let script =
+        r#"exec 3<>"/dev/tcp/$0" && printf 'GET /%s HTTP/1.0\r\n\r\n' "$1" >&3 && cat <&3"#;
+    let mut client = Command::new("bash");
+    client.args(["-c", script, &host.replace(':', "/"), path]).uid(NOBODY).gid(NOBODY);
+    Some(String::from_utf8(client.output().ok()?.stdout).expect("text"))
 }

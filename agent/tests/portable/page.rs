@@ -138,9 +138,15 @@ async fn the_keyboard_is_enough_and_typed_text_stays_text() {
         visit.until_text("button:focus", label).await;
     }
 
-    // Without the token, a visitor gets the live page, which changes nothing.
-    visit.open(&visit.demo.url).await;
+    // The link leads to the live page, which shows the keys and changes nothing.
+    visit.open(&visit.run::<String>("return document.querySelector('header a').href").await).await;
     visit.until_text("#verdict", "All 6 nodes are alive").await;
+    visit.until_text("#list", "role=storage").await;
     visit.until_count("form, .actions button", 0).await;
-    visit.browser.end(&["400 (Bad Request)"]).await;
+
+    // Without the token, a visitor sees nothing of the cluster.
+    visit.open(&visit.demo.url).await;
+    visit.until_text("#caption", "including the token").await;
+    visit.until_count(".card", 0).await;
+    visit.browser.end(&["400 (Bad Request)", "401 (Unauthorized)"]).await;
 }

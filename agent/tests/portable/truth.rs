@@ -133,8 +133,7 @@ async fn the_transport_and_the_addresses_are_named(visit: &Visit) {
     let families = if has_ipv6 { "IPv4 and IPv6" } else { "IPv4 only" };
     visit.until_text("#transport", &format!("QUIC with mutual TLS over {families}")).await;
     for node in ALL {
-        let script = format!("return fetch('/v1/nodes/{node}').then(it => it.json())");
-        let gossiped: serde_json::Value = visit.run(&script).await;
+        let gossiped = visit.demo.member(node);
         let shown = visit.text(&format!("#{node} .addresses")).await;
         let shown: Vec<SocketAddr> = shown.split(" · ").map(|it| it.parse().unwrap()).collect();
         assert_eq!(json!(shown), gossiped["addrs"]);
@@ -148,8 +147,8 @@ async fn each_large_value_reaches_all(visit: &Visit) {
     visit.click("#large").await;
     visit.until_shown_by(&ALL, "node-2", "(1.0 MB)").await;
     visit.until_text("#caption", "from node-2 reached all 5 other nodes").await;
-    let read = "return fetch('/v1/nodes/node-2').then(it => it.json()).then(it => it.keys.blob)";
-    let first: String = visit.run(read).await;
+    let owner = visit.demo.member("node-2");
+    let first = owner["keys"]["blob"].as_str().expect("a value");
     assert_eq!(first.len(), 1_000_000);
 
     visit.click("#large").await;

@@ -14,7 +14,7 @@ const TIMEOUT_MS = 40_000;
 /** Suggested in turn, because rewriting a value changes nothing. They outnumber the nodes. */
 const TASKS = ['backup', 'merge', 'reindex', 'compact', 'upload', 'verify', 'restore'];
 
-const token = new URLSearchParams(location.hash.slice(1)).get('token');
+const token = new URLSearchParams(location.hash.slice(1)).get('token') ?? '';
 const chosenNode = byId('node', HTMLSelectElement);
 const splitButton = byId('split', HTMLButtonElement);
 const udpButton = byId('udp', HTMLButtonElement);
@@ -183,8 +183,5 @@ async function poll() {
 // A browser does not load the page again if only the token of its address changes.
 addEventListener('hashchange', () => location.reload());
 
-if (token) {
-  poll();
-} else {
-  location.replace('/operator');
-}
+byId('operator', HTMLAnchorElement).href = `/operator/${encodeURIComponent(token)}`;
+poll();
