@@ -45,6 +45,7 @@ mod secret;
 mod slow_lookups;
 mod state;
 mod state_faults;
+mod stored;
 mod terminal;
 mod unsigned;
 mod value_limit;

@@ -18,14 +18,14 @@ const REMEMBER: [&str; 2] = ["--remember", "handled"];
 const FINGERPRINT_OF_V1: &str = "f7c97793a9a33c60264db852f1b80753";
 
 /// Stands in for an agent, so that a test can choose stamps and ages.
-struct ScriptedAgent(TcpListener);
+pub(crate) struct ScriptedAgent(TcpListener);
 
 impl ScriptedAgent {
-    fn new() -> ScriptedAgent {
+    pub(crate) fn new() -> ScriptedAgent {
         ScriptedAgent(TcpListener::bind("127.0.0.1:0").expect("a port"))
     }
 
-    fn watch(&self, folder: &Path) -> Running {
+    pub(crate) fn watch(&self, folder: &Path) -> Running {
         self.watch_with(folder, &REMEMBER)
     }
 
@@ -36,7 +36,7 @@ impl ScriptedAgent {
     }
 
     /// Answers one connection, closes it, and returns its request.
-    fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) -> String {
+    pub(crate) fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) -> String {
         let mut stream = accept(&self.0);
         let mut request = [0; 1_000];
         let len = stream.read(&mut request).expect("a request");
@@ -49,7 +49,7 @@ impl ScriptedAgent {
 }
 
 /// A broadcast of its own sender, whose stamp grows with `number`.
-fn version(number: u64, age_ms: u64) -> Value {
+pub(crate) fn version(number: u64, age_ms: u64) -> Value {
     json!({
         "topic": "t", "text": format!("v{number}"), "node_id": format!("n{number}"),
         "generation_id": 1, "id": format!("00000000000000ff-27000000000{number}3600000"),
