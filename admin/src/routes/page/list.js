@@ -1,0 +1,143 @@
+// The list of nodes, with its filter and keyboard controls. Only the visible rows exist.
+
+/** @import { Member } from './api.js' */
+/** @import { State } from './cluster.js' */
+import { actions } from './actions.js';
+import { compare, names, nodes, stateOf } from './cluster.js';
+import { openDetails, opened } from './details.js';
+import { byId, paint, text } from './dom.js';
+import { newRow, showRow } from './row.js';
+import { LABELS, plural } from './words.js';
+
+export const list = byId('list');
+export const filterField = /** @type {HTMLInputElement} */ (byId('filter'));
+/** @type {Map<string, ReturnType<typeof newRow>>} The existing rows, by node id. */
+const rowOf = new Map();
+/** @type {Member[]} */
+let order = [];
+/** @type {string | null} The node with the keyboard focus. */
+export let chosen = null;
+/** @type {State | null} Hides the nodes in other states. */
+export let only = null;
+
+const rowHeight = () => parseFloat(getComputedStyle(list).getPropertyValue('--row'));
+
+/** Filters and sorts the nodes. */
+export function arrange() {
+  const words = filterField.value.toLowerCase().split(/\s+/).filter(Boolean);
+  order = [];
+  for (const node of nodes.values()) {
+    const state = stateOf(node);
+    if (only && state !== only) continue;
+    if (words.length) {
+      const keys = Object.entries(node.keys).map(([key, value]) => `${key}=${value}`);
+      const all = [node.node_id, LABELS[state], ...node.addrs, ...keys].join(' ').toLowerCase();
+      if (!words.every(word => all.includes(word))) continue;
+    }
+    order.push(node);
+  }
+  // A row with buttons must stay under the pointer.
+  order.sort(actions.size ? (a, b) => names.compare(a.node_id, b.node_id) : compare);
+  const total = nodes.size;
+  text(
+    byId('shown'),
+    order.length === total ? plural(total, 'node') : `${order.length} of ${plural(total, 'node')}`,
+  );
+  byId('empty').hidden = order.length > 0 || !total;
+  paint(rows);
+}
+
+/** Creates the visible rows, and a few more. */
+export function rows() {
+  const height = rowHeight();
+  const space = byId('space');
+  const tall = `${order.length * height}px`;
+  if (space.style.height !== tall) space.style.height = tall;
+  list.setAttribute('aria-rowcount', String(order.length));
+  const first = Math.max(0, Math.floor(list.scrollTop / height) - 4);
+  const last = Math.min(order.length, Math.ceil((list.scrollTop + list.clientHeight) / height) + 4);
+  const visible = new Set();
+  for (let at = first; at < last; at++) {
+    const node = order[at];
+    visible.add(node.node_id);
+    let row = rowOf.get(node.node_id);
+    if (!row) {
+      row = newRow(node.node_id);
+      rowOf.set(node.node_id, row);
+      space.append(row.element);
+    }
+    showRow(row, node, at, at * height);
+  }
+  for (const [id, row] of rowOf) {
+    if (!visible.has(id)) {
+      row.element.remove();
+      rowOf.delete(id);
+    }
+  }
+  const active = chosen !== null && visible.has(chosen) ? `node-${chosen}` : '';
+  if ((list.getAttribute('aria-activedescendant') ?? '') !== active)
+    list.setAttribute('aria-activedescendant', active);
+}
+
+/** @param {number} at */
+function choose(at) {
+  const to = Math.min(order.length - 1, Math.max(0, at));
+  if (to < 0) return;
+  select(order[to].node_id);
+  const height = rowHeight();
+  list.scrollTop = Math.min(
+    to * height,
+    Math.max(list.scrollTop, (to + 1) * height - list.clientHeight),
+  );
+}
+
+/** @param {string} id */
+export function select(id) {
+  chosen = id;
+  paint(rows);
+}
+
+/** @param {State} state */
+export function toggleOnly(state) {
+  only = only === state ? null : state;
+  paint(arrange);
+}
+
+filterField.oninput = () => {
+  list.scrollTop = 0;
+  paint(arrange);
+};
+list.onscroll = () => paint(rows);
+addEventListener('resize', () => paint(rows));
+addEventListener('keydown', event => {
+  if (event.key === '/' && event.target !== filterField && !opened) {
+    event.preventDefault();
+    filterField.focus();
+  }
+});
+filterField.onkeydown = event => {
+  if (event.key === 'ArrowDown' || event.key === 'Enter') {
+    event.preventDefault();
+    list.focus();
+  }
+};
+list.onfocus = () => {
+  if (chosen === null && list.matches(':focus-visible')) choose(0);
+};
+list.onkeydown = event => {
+  if (event.target !== list) return;
+  const at = order.findIndex(node => node.node_id === chosen);
+  const page = Math.max(1, Math.floor(list.clientHeight / rowHeight()) - 1);
+  const to = {
+    ArrowDown: at + 1,
+    ArrowUp: at - 1,
+    PageDown: at + page,
+    PageUp: at - page,
+    Home: 0,
+    End: order.length - 1,
+  }[event.key];
+  if (event.key === 'Enter' && at >= 0) openDetails(order[at].node_id);
+  else if (to !== undefined) choose(to);
+  else return;
+  event.preventDefault();
+};

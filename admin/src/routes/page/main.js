@@ -1,0 +1,86 @@
+// Follows the server's events. Each updates the state immediately, but the page is painted at most
+// once per frame, and only where it changed. So a thousand nodes cost no more than the visible rows.
+
+import { refreshActions } from './actions.js';
+import { base, STALLED_AFTER } from './api.js';
+import {
+  connected,
+  heard,
+  markDisconnected,
+  refreshCondition,
+  refreshTransports,
+  update,
+} from './cluster.js';
+import { details, refresh } from './details.js';
+import { paint } from './dom.js';
+import { headline, topBar } from './headline.js';
+import { arrange, filterField, rows } from './list.js';
+import { showTimeline } from './timeline.js';
+import { chart, rejections, showTransfers } from './traffic.js';
+import { trust } from './trust.js';
+
+/** Milliseconds without an event; there is one every second. */
+const LOST_AFTER = 8_000;
+
+/** @type {EventSource | null} */
+let source = null;
+/** When the stream was requested. */
+let requestedAt = 0;
+
+const membersChanged = () => {
+  paint(arrange, headline, trust);
+  refreshActions();
+};
+const rowChanged = () => paint(filterField.value ? arrange : rows);
+
+/** @type {Record<string, () => void>} By the type of the event. */
+const REACTIONS = {
+  snapshot_end: () => paint(arrange, headline, topBar, trust),
+  joined: membersChanged,
+  status: membersChanged,
+  removed: () => paint(arrange, headline, trust),
+  addresses: rowChanged,
+  key_set: rowChanged,
+  key_deleted: rowChanged,
+  certificate: () => paint(trust),
+  history: () => paint(showTimeline, chart),
+  timeline: () => paint(showTimeline, details),
+  vitals() {
+    paint(arrange, headline, rejections, showTransfers, chart, trust);
+    refreshCondition().then(() => paint(headline));
+    refreshTransports().then(() => paint(rows));
+    refresh();
+  },
+};
+
+async function connect() {
+  // First, so that the headline is never green by mistake.
+  if (!(await refreshCondition(STALLED_AFTER))) return connectionLost();
+  source?.close();
+  requestedAt = Date.now();
+  source = new EventSource(`${base}/v1/watch?monitor=true`);
+  source.onmessage = message => {
+    const event = JSON.parse(message.data);
+    update(event);
+    REACTIONS[event.type]?.();
+  };
+  source.onerror = connectionLost;
+}
+
+function connectionLost() {
+  source?.close();
+  source = null;
+  markDisconnected();
+  paint(topBar, headline, details);
+  setTimeout(connect, 1_000);
+}
+
+setInterval(() => {
+  // A connection can be dead without an error, for example after the machine was suspended.
+  const silence = Date.now() - Math.max(heard, requestedAt);
+  if (source && silence > (connected ? LOST_AFTER : STALLED_AFTER)) connectionLost();
+  if (!connected) paint(topBar);
+}, 1_000);
+
+connect();
+refreshActions();

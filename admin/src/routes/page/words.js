@@ -1,0 +1,89 @@
+// Puts times, sizes and statuses into words.
+
+/** @import { Certificate, Member, Transfer } from './api.js' */
+/** @import { State } from './cluster.js' */
+import { now } from './cluster.js';
+
+export const LABELS = {
+  alive: 'alive',
+  silent: 'silent',
+  dead: 'dead',
+  left: 'left',
+  scheduled_for_deletion: 'scheduled for deletion',
+  duplicate: 'duplicate',
+};
+
+/** @param {number} milliseconds */
+export function span(milliseconds) {
+  const seconds = Math.max(0, Math.round(milliseconds / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
+  if (seconds < 172800) return `${Math.floor(seconds / 3600)} h`;
+  return `${Math.floor(seconds / 86400)} days`;
+}
+
+/**
+ * Such as "dead for 12 s".
+ * @param {State} status
+ * @param {string} since
+ */
+export function statusText(status, since) {
+  if (status === 'scheduled_for_deletion') return LABELS[status];
+  return `${LABELS[status]} for ${span(now() - Date.parse(since))}`;
+}
+
+/** @param {number} bytes */
+export function amount(bytes) {
+  if (bytes < 1000) return `${Math.round(bytes)} B`;
+  if (bytes < 1e6) return `${(bytes / 1e3).toFixed(1)} kB`;
+  return `${(bytes / 1e6).toFixed(1)} MB`;
+}
+
+/** @param {string | number} at */
+export function clock(at) {
+  const date = new Date(at);
+  const today = date.toDateString() === new Date(now()).toDateString();
+  return today ? date.toLocaleTimeString() : date.toLocaleString();
+}
+
+/**
+ * Keeps numbers and their units on one line.
+ * @param {string} words
+ */
+export const unbroken = words => words.replace(/(\d) (?=(s|min|h|days)\b)/g, '$1\u00a0');
+
+/**
+ * @param {number} count
+ * @param {string} word
+ */
+export const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`;
+
+/** @param {Member} node */
+export const statusAndReason = node =>
+  unbroken(`${statusText(node.status, node.since)}: ${node.reason ?? ''}`);
+
+/** @param {string} words */
+export const capital = words => words.charAt(0).toUpperCase() + words.slice(1);
+
+/**
+ * Such as "1.2 MB of 4.5 MB from b".
+ * @param {Transfer} transfer
+ */
+export function transferText({ received_bytes, total_bytes, source, stalled, idle_ms }) {
+  const from = source ? ` from ${source}` : '',
+    idle = stalled ? `, no progress for ${span(idle_ms)}` : '';
+  return unbroken(`${amount(received_bytes)} of ${amount(total_bytes)}${from}${idle}`);
+}
+
+/**
+ * In X.509, the year 9999 stands for no end.
+ * @param {Certificate} certificate
+ */
+export const expires = certificate => !certificate.not_after.startsWith('9999-');
+
+/** @param {Certificate} certificate */
+export function expiry(certificate) {
+  if (!expires(certificate)) return 'never expires';
+  const left = Date.parse(certificate.not_after) - now();
+  return left > 0 ? `expires in ${span(left)}` : 'has expired';
+}
