@@ -376,6 +376,41 @@ async fn a_request_that_has_to_make_room_is_asked_to_retry() {
     assert_eq!(log.take().len(), 1, "one warning for all refusals");
 }
 
+/// A trusted client on a busy host can take long between connecting and sending its request.
+#[cfg(unix)]
+#[tokio::test(start_paused = true)]
+async fn a_full_unix_socket_waits_longer_for_a_request_than_a_probe_could() {
+    use tokio::net::UnixStream;
+
+    struct Pairs(mpsc::UnboundedReceiver<UnixStream>);
+
+    impl axum::serve::Listener for Pairs {
+        type Io = UnixStream;
+        type Addr = ();
+
+        async fn accept(&mut self) -> (UnixStream, ()) {
+            (self.0.recv().await.expect("the test runs"), ())
+        }
+
+        fn local_addr(&self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    rlimit::increase_nofile_limit(1_024).expect("the limit of open files can be raised");
+    let pairs = (0..257).map(|_| UnixStream::pair().expect("two sockets"));
+    let (mut clients, accepted): (Vec<_>, Vec<_>) = pairs.unzip();
+    let (door, queue) = mpsc::unbounded_channel();
+    for stream in accepted {
+        door.send(stream).expect("the queue is open");
+    }
+    tokio::spawn(serve(Pairs(queue), Router::new().fallback(async || "hello"), pending()));
+
+    sleep(Duration::from_millis(1_900)).await;
+
+    assert!(ask(clients.remove(0), "/").await.ends_with("hello"));
+}
+
 /// Kubernetes gives a probe one second by default.
 #[tokio::test(start_paused = true)]
 async fn silent_connections_delay_a_probe_by_less_than_a_second() {
