@@ -427,7 +427,8 @@ pub struct Action {
 /// The result of a write to the member's own keys.
 ///
 /// The body of `PUT /v1/keys/{key}` is the value. The query parameter `ttl=30s` sets a time to
-/// live. With `DELETE`, the key keeps its value for that time.
+/// live. With `DELETE`, the key keeps its value for that time. While `chitchat hold` holds a key,
+/// changes by other clients fail with status 409.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -442,8 +443,7 @@ pub struct WriteResult {
     /// shows the same `generation_id` and at least this `max_version`. Absent before version 0.1.15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_version: Option<u64>,
-    /// Whether another client holds the key, as `chitchat hold` does. Its value takes precedence,
-    /// at the latest with its next renewal.
+    /// Only for `chitchat hold`: whether the key has the value of another holder.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
     /// The [problem](NodeCondition::problems) for which no other member gets the write for now. The
@@ -483,10 +483,6 @@ pub struct KeysChanged {
     /// shows the same `generation_id` and at least this `max_version`. Absent before version 0.1.15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_version: Option<u64>,
-    /// Those of the keys that a client holds, as `chitchat hold` does. Its next renewal restores
-    /// its value.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub held_keys: Vec<String>,
     /// The problem for which no other member gets the changes for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<ProblemKind>,

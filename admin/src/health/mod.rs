@@ -45,14 +45,8 @@ impl fmt::Debug for Checkup {
 impl Checkup {
     pub(crate) fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Checkup {
         let (since, rejections) = (Instant::now(), Rejections::follow(&node));
-        Checkup {
-            node,
-            store,
-            leases: Arc::default(),
-            since,
-            rejections,
-            caught_up: AtomicBool::new(false),
-        }
+        let leases = Arc::new(Leases::new(node.clone()));
+        Checkup { node, store, leases, since, rejections, caught_up: AtomicBool::new(false) }
     }
 
     pub(crate) fn condition(&self, ready_min_nodes: usize) -> NodeCondition {

@@ -9,13 +9,13 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use chitchat::__internal::run_blocking;
-use chitchat::{Batch, ChitchatHandle, Error};
+use chitchat::{Batch, ChitchatHandle};
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
 use crate::key_store::KeyStore;
-use crate::routes::leases::{Holder, Leases, Outcome};
+use crate::routes::leases::{Holder, Leases, Outcome, Refusal};
 use crate::routes::query::Parameters;
 
 /// Maximum number of keys in one request. A store may need a write to the disk for each.
@@ -25,7 +25,7 @@ const MAX_KEYS: usize = 1_000;
 trait Change: Send + 'static {
     type Outcome: Send;
 
-    fn apply(&self, node: &ChitchatHandle, leases: &Leases) -> Result<Self::Outcome, Error>;
+    fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<Self::Outcome, Refusal>;
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()>;
 
@@ -44,18 +44,22 @@ struct One {
 impl Change for One {
     type Outcome = Outcome;
 
-    fn apply(&self, node: &ChitchatHandle, leases: &Leases) -> Result<Outcome, Error> {
-        let version = match (&self.value, self.ttl, self.holder) {
-            (Some(value), Some(ttl), Some(holder)) => {
-                return leases.renew(node, holder, &self.key, value, ttl);
+    fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<Outcome, Refusal> {
+        let One { key, value, ttl, holder } = self;
+        let change = || match (value, *ttl) {
+            (Some(value), Some(ttl)) => node.set_with_ttl(key, value, ttl),
+            (Some(value), None) => node.set(key, value),
+            (None, Some(ttl)) => node.delete_after_ttl(key, ttl),
+            (None, None) => node.delete(key),
+        };
+
+        match (holder, value, *ttl) {
+            (Some(holder), Some(value), Some(ttl)) => {
+                leases.renew(holder, key, value, ttl).map_err(Refusal::ByNode)
             }
-            (Some(value), Some(ttl), None) => node.set_with_ttl(&self.key, value, ttl),
-            (Some(value), None, _) => node.set(&self.key, value),
-            (None, Some(ttl), _) => node.delete_after_ttl(&self.key, ttl),
-            (None, None, Some(holder)) => leases.release(node, holder, &self.key),
-            (None, None, None) => node.delete(&self.key),
-        }?;
-        Ok(Outcome { version, is_held: leases.is_held(&self.key) })
+            (Some(holder), None, None) => leases.release(holder, key).map_err(Refusal::ByNode),
+            _ => Ok(Outcome { version: leases.unless_held([key], change)?, is_held: false }),
+        }
     }
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
@@ -73,10 +77,10 @@ struct Several {
 }
 
 impl Change for Several {
-    /// How many keys have changed, and which of the given ones are held.
-    type Outcome = (u64, Vec<String>);
+    /// How many keys have changed.
+    type Outcome = u64;
 
-    fn apply(&self, node: &ChitchatHandle, leases: &Leases) -> Result<Self::Outcome, Error> {
+    fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<u64, Refusal> {
         let mut batch = Batch::new();
         for (key, value) in &self.changes.set {
             match self.ttl {
@@ -87,10 +91,9 @@ impl Change for Several {
         for key in &self.changes.delete {
             batch.delete(key);
         }
-        let changed = node.apply_batch(&batch)?;
 
-        let keys: BTreeSet<_> = self.changes.set.keys().chain(&self.changes.delete).collect();
-        Ok((changed, keys.into_iter().filter(|key| leases.is_held(key)).cloned().collect()))
+        let keys = self.changes.set.keys().chain(&self.changes.delete);
+        leases.unless_held(keys, || node.apply_batch(&batch))
     }
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
@@ -112,7 +115,13 @@ async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, Er
     let leases = Arc::clone(&checkup.leases);
     let apply = move |change: &C| {
         let outcome = change.apply(&node, &leases);
-        outcome.map_err(|error| ErrorResponse::of_write(&node, error, &change.entries()))
+        outcome.map_err(|refusal| match refusal {
+            Refusal::Held { key } => ErrorResponse::new(
+                StatusCode::CONFLICT,
+                format!("the key {key:?} is held by `chitchat hold`; stop that process first"),
+            ),
+            Refusal::ByNode(error) => ErrorResponse::of_write(&node, error, &change.entries()),
+        })
     };
 
     let Some(store) = checkup.store.clone() else { return apply(&change) };
@@ -178,10 +187,10 @@ pub(crate) async fn change(
     }
     let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
 
-    let (changed, held_keys) = write(&checkup, Several { changes, ttl }).await?;
+    let changed = write(&checkup, Several { changes, ttl }).await?;
     let (generation_id, max_version) = log_position(&checkup.node).unzip();
     let held_back = checkup.held_back();
-    Ok(Json(KeysChanged { changed, generation_id, max_version, held_keys, held_back }))
+    Ok(Json(KeysChanged { changed, generation_id, max_version, held_back }))
 }
 
 fn parse(body: &str) -> Result<KeyChanges, String> {

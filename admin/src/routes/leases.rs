@@ -1,15 +1,18 @@
 //! Keys that clients keep renewing, such as `chitchat hold`.
 //!
 //! A key can have several *holders*, as when a new run of a service overlaps with the old one. It
-//! then has the value of the newest holder that still renews it.
+//! then has the value of the newest holder that still renews it. Other clients cannot change a held
+//! key, because the next renewal would undo that.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::http::HeaderMap;
 use chitchat::{ChitchatHandle, Error};
-use tokio::time::Instant;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use crate::api::HELD_FOR_HEADER;
 use crate::headers::{HOLDER, number};
@@ -20,15 +23,18 @@ const OVERDUE_AFTER: f64 = 0.6;
 
 type ByKeyAndHolder = BTreeMap<(String, u64), Lease>;
 
-/// The node is changed under this lock, so that no renewal comes between a check and a deletion.
-#[derive(Default)]
-pub(crate) struct Leases(Mutex<ByKeyAndHolder>);
+pub(crate) struct Leases {
+    node: ChitchatHandle,
+    /// The node is changed under this lock, so that no renewal comes between a check and a change.
+    leases: Mutex<ByKeyAndHolder>,
+}
 
-#[derive(Clone, Copy)]
 pub(crate) struct Holder {
     number: u64,
     /// When it says that it has started, so that the order of holders outlasts this process.
     since: Instant,
+    /// The runtime of its request, which a key store completes on another thread.
+    runtime: Handle,
 }
 
 impl Holder {
@@ -37,7 +43,7 @@ impl Holder {
         let held_for = Duration::from_millis(number(headers, HELD_FOR_HEADER).unwrap_or(0));
         let now = Instant::now();
         let since = now.checked_sub(held_for).unwrap_or(now);
-        Some(Holder { number: number(headers, HOLDER)?, since })
+        Some(Holder { number: number(headers, HOLDER)?, since, runtime: Handle::current() })
     }
 }
 
@@ -49,12 +55,20 @@ pub(crate) struct Outcome {
     pub(crate) is_held: bool,
 }
 
+/// Why a key was not changed.
+pub(crate) enum Refusal {
+    Held { key: String },
+    ByNode(Error),
+}
+
 /// The last write of a holder.
 struct Lease {
     value: String,
     held_since: Instant,
     renewed_at: Instant,
     ttl: Duration,
+    /// Hands the key over when the lease becomes overdue. Dropping it cancels that.
+    timer: JoinSet<()>,
 }
 
 impl Lease {
@@ -64,7 +78,7 @@ impl Lease {
     }
 
     fn is_overdue(&self, now: Instant) -> bool {
-        now - self.renewed_at > self.ttl.mul_f64(OVERDUE_AFTER)
+        now - self.renewed_at >= self.ttl.mul_f64(OVERDUE_AFTER)
     }
 
     /// The lease with the highest precedence provides the key's value.
@@ -74,11 +88,14 @@ impl Lease {
 }
 
 impl Leases {
+    pub(crate) fn new(node: ChitchatHandle) -> Leases {
+        Leases { node, leases: Mutex::default() }
+    }
+
     /// Sets the key, unless a newer holder has another value.
     pub(crate) fn renew(
-        &self,
-        node: &ChitchatHandle,
-        holder: Holder,
+        self: &Arc<Self>,
+        holder: &Holder,
         key: &str,
         value: &str,
         ttl: Duration,
@@ -89,37 +106,57 @@ impl Leases {
         // The first request decides, because the latency of later ones could change the order.
         let id = (key.to_owned(), holder.number);
         let held_since = leases.get(&id).map_or(holder.since, |lease| lease.held_since);
-        let lease = Lease { value: value.to_owned(), held_since, renewed_at: now, ttl };
+        let timer = JoinSet::new();
+        let mut lease = Lease { value: value.to_owned(), held_since, renewed_at: now, ttl, timer };
 
         let is_held = leading(&leases, key, now).is_some_and(|leader| {
             leader.precedence(now) > lease.precedence(now) && leader.value != value
         });
-        let version = if is_held { None } else { node.set_with_ttl(key, value, ttl)? };
+        let version = if is_held { None } else { self.node.set_with_ttl(key, value, ttl)? };
+
+        let hand_over = hand_over_when_overdue(Arc::downgrade(self), key.to_owned(), ttl);
+        lease.timer.spawn_on(hand_over, &holder.runtime);
         leases.insert(id, lease);
         Ok(Outcome { version, is_held })
     }
 
     /// Hands the key to the next holder, or else deletes it.
-    pub(crate) fn release(
-        &self,
-        node: &ChitchatHandle,
-        holder: Holder,
-        key: &str,
-    ) -> Result<Option<u64>, Error> {
+    pub(crate) fn release(&self, holder: &Holder, key: &str) -> Result<Outcome, Error> {
         let now = Instant::now();
         let mut leases = self.unexpired(now);
         leases.remove(&(key.to_owned(), holder.number));
 
-        let Some(Lease { value, .. }) = leading(&leases, key, now) else { return node.delete(key) };
-        let with_value = of_key(&leases, key).filter(|lease| lease.value == *value);
-        let time_left = with_value.filter_map(|lease| lease.time_left(now)).max();
-        node.set_with_ttl(key, value, time_left.unwrap_or_default())
+        let version = self.follow_leader(&leases, key, now)?;
+        Ok(Outcome { version, is_held: is_held(&leases, key, now) })
     }
 
-    /// Whether a holder is expected to renew the key.
-    pub(crate) fn is_held(&self, key: &str) -> bool {
+    /// Makes a change for a client that is no holder, unless one of its keys is held.
+    pub(crate) fn unless_held<'a, T>(
+        &self,
+        keys: impl IntoIterator<Item = &'a String>,
+        change: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Refusal> {
+        let leases = self.lock();
         let now = Instant::now();
-        of_key(&self.lock(), key).any(|lease| !lease.is_overdue(now))
+
+        match keys.into_iter().find(|key| is_held(&leases, key, now)) {
+            Some(key) => Err(Refusal::Held { key: key.clone() }),
+            None => change().map_err(Refusal::ByNode),
+        }
+    }
+
+    /// Gives the key the value of its leading lease, or deletes it if it has none.
+    fn follow_leader(
+        &self,
+        leases: &ByKeyAndHolder,
+        key: &str,
+        now: Instant,
+    ) -> Result<Option<u64>, Error> {
+        let Some(leader) = leading(leases, key, now) else { return self.node.delete(key) };
+
+        let with_value = of_key(leases, key).filter(|lease| lease.value == leader.value);
+        let time_left = with_value.filter_map(|lease| lease.time_left(now)).max();
+        self.node.set_with_ttl(key, &leader.value, time_left.unwrap_or_default())
     }
 
     fn unexpired(&self, now: Instant) -> MutexGuard<'_, ByKeyAndHolder> {
@@ -129,8 +166,27 @@ impl Leases {
     }
 
     fn lock(&self) -> MutexGuard<'_, ByKeyAndHolder> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The next renewal of another holder could come after the key has expired, if that holder has a
+/// longer time to live.
+async fn hand_over_when_overdue(shared: Weak<Leases>, key: String, ttl: Duration) {
+    sleep(ttl.mul_f64(OVERDUE_AFTER)).await;
+    let Some(shared) = shared.upgrade() else { return };
+
+    let now = Instant::now();
+    let leases = shared.unexpired(now);
+    if is_held(&leases, &key, now) {
+        // The holder gets the same error with its next renewal.
+        let _ = shared.follow_leader(&leases, &key, now);
+    }
+}
+
+/// Whether a holder is expected to renew the key.
+fn is_held(leases: &ByKeyAndHolder, key: &str, now: Instant) -> bool {
+    of_key(leases, key).any(|lease| !lease.is_overdue(now))
 }
 
 fn of_key<'a>(leases: &'a ByKeyAndHolder, key: &str) -> impl Iterator<Item = &'a Lease> + use<'a> {

@@ -253,13 +253,6 @@ pub(super) async fn warn_if_held_back(client: &Client, held_back: Option<Problem
     });
 }
 
-fn warn_of_holder(key: &str) {
-    output::notice(&format!(
-        "warning: the key {key:?} is held by `chitchat hold`, which restores its value with the \
-         next renewal; stop that process first"
-    ));
-}
-
 async fn write_all(
     target: &Target,
     changes: &KeyChanges,
@@ -270,9 +263,6 @@ async fn write_all(
     let body = serde_json::to_string(changes).map_err(Failure::failed)?;
     let written: KeysChanged = client.request(Method::POST, &path, body).await?;
     warn_if_held_back(&client, written.held_back).await;
-    for key in &written.held_keys {
-        warn_of_holder(key);
-    }
 
     match written.changed {
         _ if json => output::json(&written),
@@ -293,9 +283,6 @@ async fn write(
     let deletes = method == Method::DELETE;
     let written: WriteResult = client.request(method, &path, value).await?;
     warn_if_held_back(&client, written.held_back).await;
-    if written.held {
-        warn_of_holder(key);
-    }
 
     if json {
         return output::json(&written);

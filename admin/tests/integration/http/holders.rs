@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::http::Request;
+use axum::http::{Request, StatusCode};
 use chitchat::ChitchatHandle;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::HELD_FOR_HEADER;
 use chitchat_admin::control_router;
 use chitchat_admin::headers::HOLDER;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
@@ -25,16 +25,17 @@ struct Holder {
     number: u64,
     value: &'static str,
     since: Instant,
+    ttl: &'static str,
 }
 
 impl Holder {
     fn new(number: u64, value: &'static str) -> Holder {
-        Holder { number, value, since: Instant::now() }
+        Holder { number, value, since: Instant::now(), ttl: "9s" }
     }
 
     /// Returns whether another holder's value takes precedence.
     async fn renew(&self, app: &Router) -> bool {
-        self.send(app, "PUT", "/v1/keys/web?ttl=9s").await["held"] == true
+        self.send(app, "PUT", &format!("/v1/keys/web?ttl={}", self.ttl)).await["held"] == true
     }
 
     async fn release(&self, app: &Router) {
@@ -98,17 +99,29 @@ async fn holders_of_the_same_value_do_not_conflict() {
 
 #[tokio::test(start_paused = true)]
 async fn an_older_holder_takes_over_from_a_killed_one_before_the_key_expires() {
-    for offset in [0, 1, 2] {
+    for (ttl, killed_value) in [("9s", "new"), ("1h", "new"), ("1h", "old")] {
         let (node, app) = start().await;
-        let [old, _killed] = holders(&app, ["old", "killed"]).await;
-        sleep(offset * SECOND).await;
+        Holder { ttl, ..Holder::new(1, "old") }.renew(&app).await;
+        sleep(SECOND).await;
+        Holder { ttl: "5s", ..Holder::new(2, killed_value) }.renew(&app).await;
 
-        while old.renew(&app).await {
-            sleep(RENEWAL_INTERVAL).await;
-            assert_eq!(node.get("web").as_deref(), Some("killed"));
+        sleep(SECOND / 20).await;
+        for tenths in 0..70 {
+            let expected = if tenths < 30 { killed_value } else { "old" };
+            assert_eq!(node.get("web").as_deref(), Some(expected), "{ttl}, after {tenths}");
+            sleep(SECOND / 10).await;
         }
-        assert_eq!(node.get("web").as_deref(), Some("old"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_key_expires_if_all_its_holders_are_killed() {
+    let (node, app) = start().await;
+    holders(&app, ["old", "new"]).await;
+
+    sleep(10 * SECOND).await;
+
+    assert_eq!(node.get("web"), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,27 +138,26 @@ async fn the_order_of_holders_survives_a_restart_of_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_change_of_a_held_key_says_so_until_the_renewals_stop() {
-    let (_node, app) = start().await;
-    holders(&app, ["up"]).await;
+async fn other_changes_of_a_held_key_are_refused_until_the_renewals_stop() {
+    for (method, uri, body) in [
+        ("PUT", "/v1/keys/web", "x"),
+        ("PUT", "/v1/keys/web?ttl=1m", "x"),
+        ("DELETE", "/v1/keys/web?ttl=1m", ""),
+        ("DELETE", "/v1/keys/web", ""),
+        ("POST", "/v1/keys", r#"{"set": {"web": "x", "zone": "a"}}"#),
+        ("POST", "/v1/keys", r#"{"set": {"zone": "a"}, "delete": ["web"]}"#),
+    ] {
+        let (node, app) = start().await;
+        holders(&app, ["up"]).await;
+        let version = || node.snapshot().self_state().expect("a state").max_version();
+        let before = version();
 
-    let batch = r#"{"set": {"web": "x", "zone": "a"}}"#;
-    let deletions = r#"{"delete": ["web", "zone", "web"]}"#;
-    for is_held in [true, false] {
-        for (method, uri, body, field, expected) in [
-            ("PUT", "/v1/keys/web", "x", "held", json!(true)),
-            ("PUT", "/v1/keys/web?ttl=1m", "x", "held", json!(true)),
-            ("DELETE", "/v1/keys/web?ttl=1m", "", "held", json!(true)),
-            ("DELETE", "/v1/keys/web", "", "held", json!(true)),
-            ("PUT", "/v1/keys/we", "x", "held", Value::Null),
-            ("POST", "/v1/keys", batch, "held_keys", json!(["web"])),
-            ("POST", "/v1/keys", deletions, "held_keys", json!(["web"])),
-        ] {
-            let (_, response) = ask(&app, method, uri, body).await;
-            let response: Value = serde_json::from_str(&response).expect("JSON");
-            let expected = if is_held { expected } else { Value::Null };
-            assert_eq!(response[field], expected, "{method} {uri}: {response}");
-        }
+        let (status, error) = ask(&app, method, uri, body).await;
+        assert_eq!((status, version()), (StatusCode::CONFLICT, before), "{method} {uri}: {error}");
+        assert!(error.contains(r#"the key \"web\" is held"#), "{error}");
+        assert_eq!(ask(&app, "PUT", "/v1/keys/we", "x").await.0, StatusCode::OK);
+
         sleep(2 * RENEWAL_INTERVAL).await;
+        assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK, "{method} {uri}");
     }
 }
