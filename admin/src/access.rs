@@ -1,6 +1,6 @@
 //! Access control: who can read, and which keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,13 +11,12 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use chitchat::NodeState;
+use chitchat::ClusterStateSnapshot;
 
 use crate::error_response::ErrorResponse;
 
-/// Maximum length of a member's value that strangers may see, in bytes. The server keeps a copy for
-/// each client that does not read.
-pub(crate) const MAX_SHOWN_LEN: usize = 4 << 10;
+/// The last characters of a name in `show` that was probably meant as a prefix or a pattern.
+const PATTERN_ENDINGS: [char; 6] = ['/', '*', ':', '.', '-', '_'];
 
 /// Which keys a [`router_with`](crate::router_with) shows, and to which browsers.
 ///
@@ -56,8 +55,7 @@ impl Access {
         Self { keys: Shown::All, ..Self::default() }
     }
 
-    /// Also shows these keys of all nodes, except for values of more than 4 KiB: a malicious member
-    /// could otherwise fill the memory of this process, together with clients that do not read.
+    /// Also shows these keys of all nodes. Each is a whole key, not a prefix.
     #[must_use]
     pub fn show<K: Into<String>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
         if let Shown::These(shown) = &mut self.keys {
@@ -99,11 +97,6 @@ impl Access {
         matches!(self.keys, Shown::All)
     }
 
-    /// Whether a value of a shown key is short enough.
-    pub(crate) fn admits(&self, value: &str) -> bool {
-        matches!(self.keys, Shown::All) || value.len() <= MAX_SHOWN_LEN
-    }
-
     /// An error if the key is not shown.
     pub(crate) fn require(&self, key: &str) -> Result<(), ErrorResponse> {
         if self.shows(key) {
@@ -115,12 +108,33 @@ impl Access {
         ))
     }
 
-    /// A copy of those keys of a node that are shown by name. Empty if all are shown.
-    pub(crate) fn named_keys(&self, state: &NodeState, prefix: &str) -> BTreeMap<String, String> {
-        let Shown::These(shown) = &self.keys else { return BTreeMap::new() };
-        let shown = shown.iter().filter(|key| key.starts_with(prefix));
-        let value = |key: &str| state.get(key).filter(|value| self.admits(value));
-        shown.filter_map(|key| Some((key.clone(), value(key)?.to_owned()))).collect()
+    /// An error if no shown key has this prefix, because the response would look as if none existed.
+    pub(crate) fn require_prefix(
+        &self,
+        prefix: &str,
+        snapshot: &ClusterStateSnapshot,
+    ) -> Result<(), ErrorResponse> {
+        let is_key = |name: &str| {
+            !name.ends_with(PATTERN_ENDINGS) || snapshot.nodes().any(|it| it.get(name).is_some())
+        };
+        if prefix.is_empty() || self.shows_all() || self.named_keys(prefix).any(is_key) {
+            return Ok(());
+        }
+
+        let error = format!(
+            "all keys that start with {prefix:?} are hidden on this server; add each whole key to \
+             the server's `show`"
+        );
+        Err(ErrorResponse::new(StatusCode::FORBIDDEN, error))
+    }
+
+    /// The keys with this prefix that are shown by name. None if all are shown.
+    pub(crate) fn named_keys(&self, prefix: &str) -> impl Iterator<Item = &str> {
+        let named = match &self.keys {
+            Shown::These(shown) => Some(shown),
+            Shown::All => None,
+        };
+        named.into_iter().flatten().map(String::as_str).filter(move |key| key.starts_with(prefix))
     }
 
     fn is_own_host(&self, host: &str) -> bool {

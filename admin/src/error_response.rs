@@ -1,5 +1,7 @@
 //! Error responses.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -10,23 +12,30 @@ use chitchat::{BroadcastError, ChitchatHandle, Error, ForgetError, WriteError};
 use crate::api;
 
 /// Why an answer about other nodes would be incomplete.
-pub(crate) const NOT_CAUGHT_UP: &str =
-    "this node has not caught up with its cluster; try again later, or check its seeds";
+pub(crate) const NOT_CAUGHT_UP: &str = "this node has not caught up with its cluster";
 
-/// The value of `Retry-After`, in seconds. It replaces the exponential backoff of some clients, such
-/// as curl, whose few attempts should still outlast a restart.
-const RETRY_AFTER_SECONDS: &str = "3";
+/// When to retry after status 503. It replaces the exponential backoff of some clients, such as curl,
+/// whose few attempts should still outlast a restart.
+const RETRY_WHEN_UNAVAILABLE: Duration = Duration::from_secs(3);
 
 /// An error response with an explanation.
 #[derive(Debug)]
 pub(crate) struct ErrorResponse {
     status: StatusCode,
     error: String,
+    retry_after: Option<Duration>,
 }
 
 impl ErrorResponse {
     pub(crate) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, error: error.into() }
+        let is_unavailable = status == StatusCode::SERVICE_UNAVAILABLE;
+        let retry_after = is_unavailable.then_some(RETRY_WHEN_UNAVAILABLE);
+        Self { status, error: error.into(), retry_after }
+    }
+
+    /// Status 503 is the answer to a probe, so its client is not asked to retry.
+    pub(crate) fn failed_probe(error: String) -> Self {
+        Self { retry_after: None, ..Self::unavailable(error) }
     }
 
     pub(crate) fn bad_request(error: impl Into<String>) -> Self {
@@ -48,8 +57,8 @@ impl ErrorResponse {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, error)
     }
 
-    pub(crate) fn not_found(error: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, error)
+    pub(crate) fn unavailable(error: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
     }
 }
 
@@ -78,16 +87,19 @@ pub(crate) async fn as_json(response: Response) -> Response {
 
 impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
-        let asks_for_retry =
-            matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-        let retry_after = asks_for_retry.then_some([(RETRY_AFTER, RETRY_AFTER_SECONDS)]);
+        let seconds = self.retry_after.map(|time| time.as_millis().div_ceil(1_000));
+        let retry_after = seconds.map(|seconds| [(RETRY_AFTER, seconds.to_string())]);
         (self.status, retry_after, Json(api::Error { error: self.error })).into_response()
     }
 }
 
 impl From<Error> for ErrorResponse {
     fn from(error: Error) -> Self {
-        Self::new(status_of(&error), error.to_string())
+        let mut response = Self::new(status_of(&error), error.to_string());
+        if let Error::Broadcast(BroadcastError::TooMany { .. }) = error {
+            response.retry_after = Some(RETRY_WHEN_UNAVAILABLE);
+        }
+        response
     }
 }
 

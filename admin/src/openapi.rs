@@ -134,8 +134,13 @@ fn name_events(schemas: &mut Value) {
         ("status" = Option<Vec<StatusFilter>>, Query, description = "Only nodes with one of these statuses"),
         ("where" = Option<Vec<Condition>>, Query, description = "Only nodes that meet all of these"),
         ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
+        ("wait" = Option<bool>, Query, description = "Whether to wait briefly for the node to catch up, instead of responding with a partial view. Default: true"),
     ),
-    responses((status = 200, body = Nodes), (status = "4XX", body = Error))
+    responses(
+        (status = 200, body = Nodes),
+        (status = "4XX", body = Error),
+        (status = 503, description = "The node has not caught up with its cluster", body = Error),
+    )
 )]
 fn nodes() {}
 
@@ -146,8 +151,13 @@ fn nodes() {}
     params(
         ("node_id" = String, Path),
         ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
+        ("wait" = Option<bool>, Query, description = "Whether to wait briefly for the node to catch up, instead of responding with a partial view. Default: true"),
     ),
-    responses((status = 200, body = Node), (status = "4XX", body = Error))
+    responses(
+        (status = 200, body = Node),
+        (status = "4XX", body = Error),
+        (status = 503, description = "The node has not caught up with its cluster", body = Error),
+    )
 )]
 fn node() {}
 

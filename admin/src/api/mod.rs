@@ -68,10 +68,13 @@ pub const MAX_BODY_LEN: usize = 16 << 20;
 /// - `status=dead`: only nodes with this [`Status`]. If repeated, with any of them.
 /// - `where=role=indexer`: only nodes with this key-value. Once per key; all must match.
 /// - `where=drain!=yes`: only nodes that lack this key, or have another value. Up to 64 times.
-/// - `prefix=shard/`: shows only keys with this prefix. Also for a single node.
+/// - `prefix=shard/`: shows only keys with this prefix. Also for a single node. The status is 403 if
+///   the server hides all such keys.
+/// - `wait=false`: responds immediately, although nodes may be missing. Also for a single node.
 ///
-/// Nodes may be missing until the responding member has caught up with its cluster. The JSON repeats
-/// that field of [`NodeCondition`] as `caught_up`.
+/// Until the responding member has [caught up](NodeCondition::caught_up) with its cluster, a request
+/// waits for 12 gossip intervals, within 5 to 20 seconds, and then fails with status 503. A request
+/// for a single node does so only if that node is unknown, or if `prefix` is not one of its keys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -247,7 +250,7 @@ pub struct Health {
 ///
 /// - `wait=false`: sends the snapshot at once, although running members may be missing. This is
 ///   the default with `monitor=true`.
-/// - `prefix=shard/`: only keys with this prefix.
+/// - `prefix=shard/`: only keys with this prefix. The status is 403 if the server hides them all.
 /// - `batches=true`: marks the end of each atomic group of changes with
 ///   [`BatchEnd`](Self::BatchEnd).
 /// - `monitor=true`: for dashboards, also [`History`](Self::History), [`Timeline`](Self::Timeline)

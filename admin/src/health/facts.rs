@@ -51,7 +51,7 @@ pub(super) struct Facts<'a> {
     /// The seeds that were not configured, but stored as peers before a restart. It is left empty
     /// while the node works normally.
     pub(super) stored_peers: BTreeSet<String>,
-    /// The node has no live peer, and only stored peers can lead it to one.
+    /// The node has met no peer since its start, and only stored peers can lead it to one.
     pub(super) has_only_stored_peers: bool,
     pub(super) busy_seed: Option<SocketAddr>,
     /// Why a seed cannot be reached and what to do, if the transport has reported both.
@@ -89,7 +89,8 @@ impl Facts<'_> {
             members,
             rejections: checkup.rejections.recent(),
             stored_peers: if works_normally { BTreeSet::new() } else { remembered_seeds(node) },
-            has_only_stored_peers: !works_normally && has_only_remembered_seeds(node),
+            has_only_stored_peers: last_reply == LastReply::Never
+                && has_only_remembered_seeds(node),
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.time_awake(&stats),

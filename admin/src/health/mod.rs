@@ -59,8 +59,13 @@ impl Checkup {
         Facts::gather(self).held_back()
     }
 
+    /// Whether the node has met no peer since its start, and only stored peers can lead it to one.
+    pub(crate) fn misses_stored_peers(&self) -> bool {
+        Facts::gather(self).has_only_stored_peers
+    }
+
     /// The time since the start, without pauses of this process.
-    pub(crate) fn time_awake(&self, stats: &Stats) -> Duration {
+    fn time_awake(&self, stats: &Stats) -> Duration {
         let rounds = u32::try_from(stats.protocol.rounds).unwrap_or(u32::MAX);
         self.since.elapsed().min(self.node.gossip_interval().saturating_mul(rounds))
     }

@@ -11,12 +11,15 @@ use chitchat::NodeState;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 use serde::ser::Error as _;
+use serde_json::json;
 use tokio::task::yield_now;
 
 use crate::routes::query::KeyFilter;
 
 /// A part ends with the first value that makes it this long, in bytes.
 const PART_LEN: usize = 32 << 10;
+/// How many bytes of a string are escaped at a time. In JSON, they can be six times as long.
+const PIECE_LEN: usize = 4 << 10;
 
 pub(crate) type Part = serde_json::Result<Vec<u8>>;
 
@@ -45,20 +48,50 @@ pub(crate) fn whole(value: &impl Serialize) -> Parts {
     Parts::new(iter::once(serde_json::to_vec(value)))
 }
 
+/// A JSON string, which shares `value` instead of copying it. Otherwise, a member with large values
+/// and clients that do not read could together fill the memory of this process.
+pub(crate) fn string(value: Arc<str>) -> Parts {
+    let mut written = 0;
+    let pieces = iter::from_fn(move || {
+        let rest = Some(&value[written..]).filter(|rest| !rest.is_empty())?;
+        let len = (PIECE_LEN..rest.len()).find(|len| rest.is_char_boundary(*len));
+        let piece = &rest[..len.unwrap_or(rest.len())];
+        written += piece.len();
+        Some(serde_json::to_vec(piece).map(|quoted| quoted[1..quoted.len() - 1].to_vec()))
+    });
+    Parts::new(text("\"").chain(pieces).chain(text("\"")))
+}
+
 /// `object`, whose last field is an empty map, with the keys of `state` in that map.
 pub(crate) fn with_keys(
     object: &impl Serialize,
     state: Arc<NodeState>,
     filter: KeyFilter,
 ) -> Parts {
+    let mut keys = Keys { state, filter, next: Some(String::new()), separator: b"" };
+    let keys = iter::from_fn(move || keys.next.take().map(|start| keys.part_from(&start)));
+    with_content(object, Parts::new(keys))
+}
+
+/// `object`, whose last field is an empty map, with `entries` in that map.
+pub(crate) fn with_entries<'a>(
+    object: &impl Serialize,
+    entries: impl Iterator<Item = (&'a str, Arc<str>)>,
+) -> Parts {
+    let content = entries.enumerate().flat_map(|(index, (key, value))| {
+        let separator = if index == 0 { "" } else { "," };
+        [text(format!("{separator}{}:", json!(key))), string(value)]
+    });
+    with_content(object, Parts::new(Vec::from_iter(content).into_iter().flatten()))
+}
+
+fn with_content(object: &impl Serialize, content: Parts) -> Parts {
     const END: &str = "}}";
     let head = serde_json::to_string(object).and_then(|json| {
         let head = json.strip_suffix(END).filter(|head| head.ends_with('{'));
         head.map(Vec::from).ok_or_else(|| serde_json::Error::custom("the keys must come last"))
     });
-    let mut keys = Keys { state, filter, next: Some(String::new()), separator: b"" };
-    let keys = iter::from_fn(move || keys.next.take().map(|start| keys.part_from(&start)));
-    Parts::new(iter::once(head).chain(keys).chain(text(END)))
+    Parts::new(iter::once(head).chain(content).chain(text(END)))
 }
 
 /// The keys of a node that remain to be written.

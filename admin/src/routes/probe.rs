@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 
 use crate::api::{NodeCondition, Problem};
 use crate::error_response::ErrorResponse;
@@ -15,7 +14,7 @@ use crate::routes::view::View;
 pub(crate) async fn live(State(view): State<Arc<View>>) -> Result<&'static str, ErrorResponse> {
     match view.node.close_reason() {
         None => Ok("live\n"),
-        Some(reason) => Err(unavailable(format!("the node has stopped: {reason}"))),
+        Some(reason) => Err(ErrorResponse::failed_probe(format!("the node has stopped: {reason}"))),
     }
 }
 
@@ -26,15 +25,13 @@ pub(crate) async fn ready(State(view): State<Arc<View>>) -> Result<String, Error
     match problems.first() {
         None => Ok("ready\n".to_owned()),
         Some(Problem { reason, .. }) if ready => Ok(format!("ready: {reason}\n")),
-        Some(Problem { reason, remedy, .. }) => Err(unavailable(format!("{reason}; {remedy}"))),
+        Some(Problem { reason, remedy, .. }) => {
+            Err(ErrorResponse::failed_probe(format!("{reason}; {remedy}")))
+        }
     }
 }
 
 /// `GET /v1/condition`
 pub(crate) async fn condition(State(view): State<Arc<View>>) -> Json<NodeCondition> {
     Json(view.checkup.condition(view.access.ready_min_nodes))
-}
-
-fn unavailable(error: impl Into<String>) -> ErrorResponse {
-    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, error)
 }

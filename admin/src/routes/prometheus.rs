@@ -4,31 +4,21 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::uri::Authority;
 use axum::response::{IntoResponse, Response};
 use chitchat::{ClusterStateSnapshot, NodeId, NodeState, NodeStatus};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use tokio::time::timeout;
 
 use crate::access::OnUnixSocket;
 use crate::api::{METRICS_IP, METRICS_PORT, Targets};
-use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
+use crate::error_response::ErrorResponse;
 use crate::routes::json_parts::whole;
 use crate::routes::list::list;
 use crate::routes::query::{NodeFilter, Parameters};
 use crate::routes::view::View;
-
-/// How long a request for targets waits for the node to catch up. One that is its own only seed
-/// needs a moment to detect that.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this long, a ready node lists targets even if it has not caught up. It may be the only one
-/// that runs, and would otherwise never be scraped.
-const ALONE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `GET /metrics`: the node's current metrics.
 ///
@@ -88,16 +78,15 @@ pub(crate) async fn targets(
 /// Fails while members may be missing. Prometheus keeps its targets after an error, but drops those
 /// that a list omits.
 async fn wait_for_members(view: &View) -> Result<(), ErrorResponse> {
-    let checkup = &view.checkup;
-    let has_waited = checkup.time_awake(&view.node.stats()) >= ALONE_TIMEOUT;
-    if has_waited && checkup.condition(view.access.ready_min_nodes).ready {
-        return Ok(());
-    }
+    view.require_caught_up("try again later, or check its seeds").await?;
 
-    match timeout(CATCH_UP_TIMEOUT, checkup.caught_up()).await {
-        Ok(Ok(())) => Ok(()),
-        _ => Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, NOT_CAUGHT_UP)),
+    // Such a node counts as caught up after a minute, but may only be cut off.
+    if view.checkup.misses_stored_peers() {
+        return Err(ErrorResponse::unavailable(
+            "this node has not rejoined its stored peers; try again later, or see /v1/condition",
+        ));
     }
+    Ok(())
 }
 
 /// Returns the name or IP address under which the client has reached this server.

@@ -14,6 +14,7 @@ use crate::access::Access;
 use crate::api::Status;
 use crate::error_response::ErrorResponse;
 use crate::headers::{MAX_VALUE_LEN, number};
+use crate::routes::view::View;
 
 /// Maximum number of conditions with `!=`, each of which is checked for every node.
 const MAX_EXCLUDED: usize = 64;
@@ -83,8 +84,11 @@ impl KeyFilter {
     pub(crate) fn take(
         parameters: &mut Parameters,
         headers: &HeaderMap,
+        view: &View,
     ) -> Result<Self, ErrorResponse> {
-        let prefix = parameters.take_one("prefix")?.unwrap_or_default().into();
+        let prefix: Arc<str> = parameters.take_one("prefix")?.unwrap_or_default().into();
+        view.access.require_prefix(&prefix, &view.node.snapshot())?;
+
         Ok(Self { prefix, max_value_len: number(headers, MAX_VALUE_LEN).unwrap_or(usize::MAX) })
     }
 }

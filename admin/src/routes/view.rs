@@ -1,5 +1,6 @@
 //! A node, and the part of its state that clients may see.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,13 +8,23 @@ pub(crate) use chitchat::__internal::Span as Brief;
 use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
-use crate::access::{Access, MAX_SHOWN_LEN};
+use crate::access::Access;
 use crate::api::{self, Status};
+use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
 use crate::health::Checkup;
 use crate::routes::json_parts::{self, Parts};
 use crate::routes::monitor::Records;
 use crate::routes::query::KeyFilter;
+
+/// How many gossip intervals a read waits for the node to catch up. A new cluster needs up to ten.
+const CATCH_UP_INTERVALS: u32 = 12;
+/// Bounds of that wait. Clients often time out after 30 seconds.
+const MIN_CATCH_UP_WAIT: Duration = Duration::from_secs(5);
+const MAX_CATCH_UP_WAIT: Duration = Duration::from_secs(20);
+/// Maximum length of the names in a certificate, in bytes. A response holds a copy of them.
+const MAX_CERTIFICATE_LEN: usize = 4 << 10;
 
 /// State shared by all read-only routes.
 #[derive(Debug)]
@@ -35,6 +46,17 @@ impl View {
             .is_some_and(|report| report.incomplete.is_empty() || self.node.snapshot().len() > 1)
     }
 
+    /// Waits briefly until the node has caught up, and fails otherwise. Call it before a response
+    /// from which a client would conclude that a member or key does not exist.
+    pub(crate) async fn require_caught_up(&self, remedy: &str) -> Result<(), ErrorResponse> {
+        let limit = self.node.gossip_interval().saturating_mul(CATCH_UP_INTERVALS);
+        let limit = limit.clamp(MIN_CATCH_UP_WAIT, MAX_CATCH_UP_WAIT);
+
+        let outcome = timeout(limit, self.checkup.caught_up()).await;
+        Ok(outcome
+            .map_err(|_| ErrorResponse::unavailable(format!("{NOT_CAUGHT_UP}; {remedy}")))??)
+    }
+
     /// What the failure detector knows about a member. `None` for this node itself, and if the node
     /// is closed. Its other state remains readable.
     ///
@@ -45,22 +67,26 @@ impl View {
     }
 
     /// The JSON of what `wrap` makes of a member. Only a client with full access keeps the state in
-    /// memory while it reads; others get a copy of their few keys.
+    /// memory while it reads; others keep only the values that they see.
     pub(crate) fn describe<T: Serialize>(
         &self,
         state: &Arc<NodeState>,
         filter: &KeyFilter,
         wrap: impl FnOnce(api::Node) -> T,
     ) -> Parts {
-        let described = wrap(self.with_named_keys(state, &filter.prefix));
+        let described = wrap(self.without_keys(state));
         if self.access.shows_all() {
-            json_parts::with_keys(&described, Arc::clone(state), filter.clone())
-        } else {
-            json_parts::whole(&described)
+            return json_parts::with_keys(&described, Arc::clone(state), filter.clone());
         }
+
+        let entries = self.access.named_keys(&filter.prefix).filter_map(|key| {
+            let value = state.get_versioned(key)?.value_arc()?;
+            (value.len() <= filter.max_value_len).then(|| (key, Arc::clone(value)))
+        });
+        json_parts::with_entries(&described, entries)
     }
 
-    fn with_named_keys(&self, state: &NodeState, prefix: &str) -> api::Node {
+    fn without_keys(&self, state: &NodeState) -> api::Node {
         let id = state.id();
         let health = self.health_of(state);
         let gossip_interval = match health {
@@ -81,7 +107,7 @@ impl View {
             transfer: None,
             max_version: state.max_version(),
             key_count: state.num_key_values(),
-            keys: self.access.named_keys(state, prefix),
+            keys: BTreeMap::new(),
         }
     }
 }
@@ -93,7 +119,7 @@ pub(crate) fn certificate(state: &NodeState) -> Option<api::Certificate> {
     let names =
         certificate.trust_anchors.iter().flat_map(|(fingerprint, name)| [fingerprint, name]);
     let len: usize = names.chain(&certificate.issuer).map(String::len).sum();
-    (len <= MAX_SHOWN_LEN).then_some(api::Certificate {
+    (len <= MAX_CERTIFICATE_LEN).then_some(api::Certificate {
         not_after: certificate.not_after,
         trusted_cas: certificate.trust_anchors,
         issuer: certificate.issuer,

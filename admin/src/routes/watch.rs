@@ -5,7 +5,7 @@
 //! intermediate changes, and costs only one snapshot, which shares its data with others. It must not
 //! keep that for long, because all that has been replaced since stays in memory, hidden keys too.
 
-use std::iter::{once, once_with};
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,13 +18,14 @@ use axum::response::{IntoResponse, Response};
 use chitchat::protocol::diff_prefix;
 use chitchat::{ChitchatId, ClusterStateSnapshot, Event};
 use futures_util::{Stream, StreamExt as _, stream};
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
-use crate::routes::json_parts::{Parts, concat, text, whole};
+use crate::routes::json_parts::{Parts, concat, string, text, whole};
 use crate::routes::keep_alive::{KeepAlive, Probe};
 use crate::routes::monitor::{Position, Records};
 use crate::routes::query::{KeyFilter, Parameters};
@@ -59,7 +60,7 @@ pub(crate) async fn watch(
     mut parameters: Parameters,
     headers: HeaderMap,
 ) -> Result<Response, ErrorResponse> {
-    let keys = KeyFilter::take(&mut parameters, &headers)?;
+    let keys = KeyFilter::take(&mut parameters, &headers, &view)?;
     let monitor = parameters.take_bool("monitor")?.unwrap_or(false);
     let waits = parameters.take_bool("wait")?.unwrap_or(!monitor);
     let marks_batches = parameters.take_bool("batches")?.unwrap_or(false);
@@ -235,21 +236,8 @@ impl Watcher {
                 certificate: certificate(after.node(&id.node_id)?),
                 node_id: node_id(id),
             },
-            Event::KeySet { id, key, value, .. } if !self.view.access.admits(&value) => {
-                // The client may know an earlier value.
-                WatchEvent::KeyDeleted { node_id: node_id(id), key: key.to_string() }
-            }
             Event::KeySet { id, key, value, version } => {
-                // The value is copied only when the event leaves the queue.
-                let write = move || {
-                    serde_json::to_vec(&WatchEvent::KeySet {
-                        node_id: node_id(id),
-                        key: key.to_string(),
-                        value: value.to_string(),
-                        version,
-                    })
-                };
-                return Some(Parts::new(once_with(write)));
+                return Some(key_set(&id.node_id, &key, value, version));
             }
             Event::KeyDeleted { id, key } => {
                 WatchEvent::KeyDeleted { node_id: node_id(id), key: key.to_string() }
@@ -271,4 +259,12 @@ impl Watcher {
         };
         Some(whole(&described))
     }
+}
+
+/// The JSON of a [`WatchEvent::KeySet`], without a copy of the value.
+fn key_set(node_id: &str, key: &str, value: Arc<str>, version: u64) -> Parts {
+    let (node_id, key) = (json!(node_id), json!(key));
+    let before = format!(r#"{{"type":"key_set","node_id":{node_id},"key":{key},"value":"#);
+    let after = format!(r#","version":{version}}}"#);
+    concat(vec![text(before), string(value), text(after)])
 }

@@ -221,7 +221,7 @@ async fn only_statuses_that_ask_for_a_retry_say_when() {
 
     node.leave().await.expect("it leaves");
     assert_eq!(send("PUT", "/v1/keys/k").await, (503, true));
-    assert_eq!(send("GET", "/ready").await, (503, true));
+    assert_eq!(send("GET", "/ready").await, (503, false));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 mod access;
 mod bounds;
 mod broadcasts;
+mod catching_up;
 mod common;
 mod condition;
 mod confirmation;

@@ -73,11 +73,12 @@ async fn an_incomplete_view_is_not_served_as_the_whole_cluster() {
     let b = spawn(&network, "10.0.0.2", "b", &[]).await;
     let app = router_with(b.clone(), Access::full());
     let targets = "/v1/targets?port-key=metrics-port";
-    let caught_up = async || get::<Value>(&app, "/v1/nodes").await["caught_up"].as_bool();
+    let caught_up =
+        async || get::<Value>(&app, "/v1/nodes?wait=false").await["caught_up"].as_bool();
 
     assert_eq!(error(&app, "GET", targets).await.0, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(caught_up().await, Some(false));
-    let (status, missing) = error(&app, "GET", "/v1/nodes/a").await;
+    let (status, missing) = error(&app, "GET", "/v1/nodes/a?wait=false").await;
     assert!(status == StatusCode::NOT_FOUND && missing.contains("not caught up"), "{missing}");
 
     let a = spawn(&network, "10.0.0.1", "a", &[("metrics-port", "1")]).await;

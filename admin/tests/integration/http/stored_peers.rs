@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::StatusCode;
 use chitchat::__internal::mark_remembered_seeds;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::api::{NodeCondition, ProblemKind};
-use chitchat_admin::router;
+use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::until;
 use tokio::time::sleep;
 
-use crate::http::common::get;
+use crate::http::common::{ask, get};
 
 const OWN: &str = "10.0.0.1:7280";
 const STORED: &str = "10.0.0.2:7280";
@@ -109,4 +110,37 @@ async fn the_state_of_a_stored_peer_that_replies_is_awaited_beyond_the_minute() 
 
     assert!(node.snapshot().node("b").is_none_or(|state| state.num_key_values() < 12));
     assert!(!condition(&app).await.caught_up);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_node_lists_no_targets_until_it_has_rejoined_a_stored_peer() {
+    let network = MemoryNetwork::new(1);
+    let node = restart(&network, &[OWN]).await;
+    let app = router_with(node.clone(), Access::full());
+    let status = async || ask(&app, "GET", "/v1/targets?port-key=port", "").await.0;
+
+    sleep(10 * MINUTE).await;
+    assert_eq!(status().await, StatusCode::SERVICE_UNAVAILABLE);
+
+    let _peer = stored_peer(&network).await;
+    until("they meet", || node.snapshot().live_nodes().count() == 2).await;
+    assert_eq!(status().await, StatusCode::OK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stored_peers_no_longer_matter_once_the_node_has_joined() {
+    let network = MemoryNetwork::new(1);
+    let peer = stored_peer(&network).await;
+    let node = restart(&network, &[OWN]).await;
+    let app = router_with(node.clone(), Access::full());
+    until("it rejoins", || node.is_synced() && node.snapshot().len() == 2).await;
+
+    peer.leave().await.expect("it leaves");
+    peer.shutdown().await.expect("it stops");
+
+    for _ in 0..3 {
+        sleep(MINUTE).await;
+        assert_eq!(condition(&app).await.problems, []);
+        assert_eq!(ask(&app, "GET", "/v1/targets?port-key=port", "").await.0, StatusCode::OK);
+    }
 }

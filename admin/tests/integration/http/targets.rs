@@ -28,17 +28,16 @@ async fn listed(app: &Router, filter: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ready_node_whose_seed_is_absent_lists_itself_after_a_minute() {
-    let node = spawn(&MemoryNetwork::new(1), "10.0.0.2", "b", &[PORT]).await;
-    let app = router_with(node.clone(), Access::full());
-    let never_ready = router_with(node, Access::full().ready_min_nodes(2));
+async fn a_node_that_is_cut_off_lists_no_targets_until_it_has_joined() {
+    let network = MemoryNetwork::new(1);
+    let app = router_with(spawn(&network, "10.0.0.2", "b", &[PORT]).await, Access::full());
 
-    sleep(Duration::from_secs(50)).await;
+    sleep(Duration::from_secs(600)).await;
     assert_eq!(ask(&app, "GET", TARGETS, "").await.0, StatusCode::SERVICE_UNAVAILABLE);
 
-    sleep(Duration::from_secs(10)).await;
-    assert_eq!(listed(&app, "").await, ["b 10.0.0.2:9000"]);
-    assert_eq!(ask(&never_ready, "GET", TARGETS, "").await.0, StatusCode::SERVICE_UNAVAILABLE);
+    let _seed = spawn(&network, "10.0.0.1", "a", &[PORT]).await;
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(listed(&app, "").await, ["a 10.0.0.1:9000", "b 10.0.0.2:9000"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -44,7 +44,7 @@ async fn transfers_of_new_and_known_nodes_are_shown_until_they_end() {
     let transfer = until(&app, |transfer| transfer.received_bytes > 0).await;
     assert_eq!((&*transfer.owner, transfer.source.as_deref()), ("a", Some("a")));
     assert!(transfer.received_bytes < 500_000 && transfer.total_bytes > 500_000, "{transfer}");
-    assert!(error(&app, "GET", "/v1/nodes/a").await.1.contains(&transfer.to_string()));
+    assert!(error(&app, "GET", "/v1/nodes/a?wait=false").await.1.contains(&transfer.to_string()));
     soon("the join", node.joined()).await.expect("it runs");
     assert_eq!(get::<Node>(&app, "/v1/nodes/a").await.transfer, None);
 

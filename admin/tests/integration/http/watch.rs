@@ -22,7 +22,7 @@ use crate::http::common::{cluster, error, get, spawn};
 /// A client that reads line by line.
 struct Client {
     body: BodyDataStream,
-    lines: Vec<String>,
+    received: Vec<u8>,
 }
 
 impl Client {
@@ -30,7 +30,7 @@ impl Client {
         let request = Request::get(format!("/v1/watch?{query}")).body(Body::empty());
         let response = app.clone().oneshot(request.expect("a request")).await.expect("an answer");
         assert_eq!(response.headers()["content-type"], "application/x-ndjson");
-        Self { body: response.into_body().into_data_stream(), lines: Vec::new() }
+        Self { body: response.into_body().into_data_stream(), received: Vec::new() }
     }
 
     /// The next event. `None` if the stream has ended.
@@ -40,15 +40,15 @@ impl Client {
     }
 
     async fn read_event(&mut self) -> Option<WatchEvent> {
-        while self.lines.is_empty() {
-            let bytes = self.body.next().await?.expect("the stream is whole");
-            let text = String::from_utf8(bytes.into()).expect("text");
-            // Blank lines keep the connection alive.
-            let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
-            self.lines = lines.collect();
-            self.lines.reverse();
-        }
-        let line = self.lines.pop().expect("a line");
+        let line = loop {
+            match self.received.iter().position(|byte| *byte == b'\n') {
+                None => self.received.extend(self.body.next().await?.expect("the stream is whole")),
+                // Blank lines keep the connection alive.
+                Some(0) => self.received = self.received.split_off(1),
+                Some(end) => break self.received.drain(..=end).collect(),
+            }
+        };
+        let line = String::from_utf8(line).expect("text");
         Some(serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}")))
     }
 
@@ -137,28 +137,41 @@ async fn a_watcher_sees_only_the_keys_that_are_shown_and_begin_with_its_prefix()
     assert_eq!(zones.until(key_set("b", "zone", "here")).await.len(), 1);
 }
 
-/// A member could otherwise fill the memory of others, together with clients that do not read.
 #[tokio::test(start_paused = true)]
-async fn long_values_are_not_shown_to_strangers() {
+async fn a_shown_value_is_sent_whole_however_large_it_is() {
     let [a, b] = cluster().await;
-    let strangers = router_with(a.clone(), Access::default().show(["role"]));
-    let mut client = Client::new(&strangers, "").await;
+    let app = router_with(a, Access::default().show(["role", "zone"]));
+    let mut client = Client::new(&app, "").await;
     client.snapshot().await;
-    let mut seen = a.watcher();
-    let long = "x".repeat(5_000);
-    b.set("role", &long).expect("it is set");
-    soon(
-        "the value arrives",
-        seen.wait_for(|seen| seen.node("b").and_then(|b| b.get("role")) == Some(&long)),
-    )
-    .await
-    .expect("it runs");
-    let deleted = WatchEvent::KeyDeleted { node_id: "b".into(), key: "role".into() };
-    assert_eq!(client.next().await, Some(deleted));
-    let b: Node = get(&strangers, "/v1/nodes/b").await;
-    assert_eq!((b.key_count, b.keys.len()), (1, 0));
-    let b: Node = get(&router_with(a, Access::full()), "/v1/nodes/b").await;
-    assert_eq!(b.keys["role"], long);
+    let large = "é\"\n€".repeat(7_000);
+
+    b.set_many([("role", &*large), ("zone", "")]).expect("they are set");
+
+    assert!(key_set("b", "role", &large)(&client.next().await.expect("an event")));
+    let node: Node = get(&app, "/v1/nodes/b").await;
+    assert_eq!(Vec::from_iter(node.keys.values()), [&large, ""]);
+    let snapshot = Client::new(&app, "").await.snapshot().await;
+    assert!(matches!(&snapshot[2], WatchEvent::Node(b) if b.keys == node.keys));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prefix_that_selects_only_hidden_keys_is_refused() {
+    let [a, _b] = cluster().await;
+    a.set("odd/", "a real key").expect("it is set");
+    let app = router_with(a, Access::default().show(["role", "web/", "db/*", "odd/"]));
+    let status = async |uri: String| {
+        let request = Request::get(uri).body(Body::empty()).expect("a request");
+        app.clone().oneshot(request).await.expect("a response").status().as_u16()
+    };
+
+    for path in ["/v1/watch", "/v1/nodes", "/v1/nodes/b", "/v1/self"] {
+        for prefix in ["token", "role/", "web/", "web", "db/"] {
+            assert_eq!(status(format!("{path}?prefix={prefix}")).await, 403, "{path} {prefix}");
+        }
+        for prefix in ["", "ro", "role", "odd/"] {
+            assert_eq!(status(format!("{path}?prefix={prefix}")).await, 200, "{path} {prefix}");
+        }
+    }
 }
 
 /// Over sockets, because nodes on an in-memory network have no certificates.
