@@ -168,16 +168,11 @@ impl Client {
         if response.status().is_success() {
             return Ok(response);
         }
-        Err(self.explain_error(&method, path, response).await)
+        Err(self.explain_error(&method, response).await)
     }
 
     /// Converts an error response to a message and an exit code.
-    async fn explain_error(
-        &self,
-        method: &Method,
-        path: &str,
-        response: Response<Incoming>,
-    ) -> Failure {
+    async fn explain_error(&self, method: &Method, response: Response<Incoming>) -> Failure {
         let reads = method == Method::GET;
         let status = response.status();
         let body = self.read(response).await.unwrap_or_default();
@@ -193,10 +188,6 @@ impl Client {
             Ok(api::Error { error, .. }) => Failure::failed(error),
             // Read-only servers do not have the routes that change state.
             Err(_) if !reads && self.target.is_http() => self.target.read_only(),
-            // Earlier agents lack these routes.
-            Err(_) if !reads || path.starts_with("/v1/broadcasts/") => Failure::failed(format!(
-                "the agent responded with {status}; check that it is not older than this command"
-            )),
             Err(_) => self.target.foreign(),
         }
     }

@@ -10,7 +10,7 @@ pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<Pro
     let problems = match client.get("/v1/condition").await {
         Ok(NodeCondition { problems, .. }) => problems,
         Err(error) => {
-            let text = format!("cannot read the health status (requires 0.1.1 or later): {error}");
+            let text = format!("cannot read the health status: {error}");
             findings.add(Level::Skipped, "condition", text);
             Vec::new()
         }

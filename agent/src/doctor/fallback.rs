@@ -32,7 +32,7 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
     match client.get::<Vec<Finding>>(PATH).await {
         Ok(found) => findings.0.extend(found),
         Err(_) => {
-            let text = "testing TCP ports requires the socket of an agent, version 0.1.8 or later";
+            let text = "testing TCP ports requires the socket of an agent";
             findings.add(Level::Skipped, "fallback", text);
         }
     }

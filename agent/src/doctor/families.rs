@@ -1,6 +1,6 @@
 //! Checks over which address families the node is reached, and whether it can dial its seeds.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use chitchat::Stats;
 use chitchat::transport::AddressFamily;
@@ -32,13 +32,6 @@ fn examine_stats(stats: &Stats, findings: &mut Findings) {
     }
 
     for (family, status) in with_names(stats) {
-        // Nodes before 0.1.10 report the address of a 464XLAT translator, which no peer can dial.
-        if let Some(IpAddr::V4(ip)) = status.host_ip
-            && matches!(ip.octets(), [192, 0, 0, 0..8])
-        {
-            continue;
-        }
-
         if let Some(ip) = status.host_ip
             && status.unanswered_tests >= CONCLUSIVE_TESTS
         {
@@ -92,14 +85,6 @@ mod tests {
             text.contains("10.0.3.1:7280") && text.contains("10.0.4.2, set `listen`"),
             "{text}"
         );
-    }
-
-    #[test]
-    fn the_address_of_a_local_translator_is_never_suggested() {
-        let ipv4 = json!({ "host_ip": "192.0.0.1", "masqueraded_as": "10.0.3.1:7280" });
-        let mut findings = Findings::default();
-        examine_stats(&serde_json::from_value(json!({ "ipv4": ipv4 })).unwrap(), &mut findings);
-        assert!(findings.0.is_empty(), "{findings:?}");
     }
 
     #[test]

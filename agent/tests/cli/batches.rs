@@ -50,13 +50,6 @@ fn a_batch_that_is_cut_off_is_discarded() {
 }
 
 #[test]
-fn each_connection_finds_out_whether_the_agent_marks_batches() {
-    const UNKNOWN: &str = "HTTP/1.1 400 Bad Request\r\n\r\n{\"error\":\"unknown parameter\"}";
-    let mut watch = watch_slow_server(&[&[UNKNOWN], &[SNAPSHOT, KEY], &[SNAPSHOT, KEY, KEY, END]]);
-    assert_eq!([watch.line(), watch.line()], ["1\n", "2\n"]);
-}
-
-#[test]
 fn blank_lines_that_keep_a_stream_alive_are_skipped() {
     const BROADCAST: &str = concat!(
         r#"{"topic":"t","text":"v1","node_id":"a","generation_id":1,"id":"1","#,

@@ -271,7 +271,7 @@ fn broadcasts_wait_for_a_busy_command_oldest_first_and_it_learns_what_it_missed(
     };
     writeln!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", line("v2", 20, 0)).expect("taken");
     assert_eq!(watcher.json_line()["id"], "v2");
-    // v5 only looks older than v4, as after the relay of a broadcast from 0.1.2.
+    // v5 only looks older than v4, as if it had waited in the socket.
     for line in [line("v4", 0, 0), line("v1", 30, 7), line("v3", 10, 0), line("v5", 5, 0)] {
         writeln!(stream, "{line}").expect("taken");
     }

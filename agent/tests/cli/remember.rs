@@ -14,7 +14,7 @@ use crate::handlers::{send, watch};
 use crate::process::{Running, chitchat, run};
 
 const REMEMBER: [&str; 2] = ["--remember", "handled"];
-/// What 0.1.3 wrote for `version(1, _)`.
+/// What stored files have for `version(1, _)`.
 const FINGERPRINT_OF_V1: &str = "f7c97793a9a33c60264db852f1b80753";
 
 /// Stands in for an agent, so that a test can choose stamps and ages.
@@ -110,7 +110,7 @@ fn stamps_do_not_reverse_the_order_that_the_agent_has_found_by_age() {
 }
 
 #[test]
-fn a_file_of_0_1_4_is_continued_and_its_stamp_outranks_no_much_later_broadcast() {
+fn a_stored_file_is_continued_and_its_stamp_outranks_no_much_later_broadcast() {
     let folder = crate::short_folder();
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time").as_millis();
     let sent_at_ms = now_ms - 60_000;
@@ -145,14 +145,25 @@ fn a_broadcast_that_is_still_waiting_at_a_reconnect_is_handled_once() {
 }
 
 #[test]
-fn a_file_of_0_1_3_is_continued() {
-    let folder = crate::short_folder();
-    let content = format!("chitchat handled broadcasts 1\n{FINGERPRINT_OF_V1}\n");
-    fs::write(folder.path().join("handled"), content).expect("written");
-    let agent = ScriptedAgent::new();
-    let mut watcher = agent.watch(folder.path());
-    agent.serve(|| vec![version(1, 0), version(2, 0)]);
-    assert_eq!(watcher.json_line()["text"], "v2");
+fn a_stored_file_without_a_stamp_is_continued() {
+    let sent_at_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time").as_millis();
+    let newest =
+        |id| format!("{{\"node_id\":\"n5\",\"id\":\"{id}\",\"sent_at_ms\":{sent_at_ms}}}\n");
+
+    // Instead of a stamp, these ids have a counter, without and with a time to live.
+    let ids = ["00000000000000ff-5", "00000000000000ff-1000000000053600000"];
+    for newest in ids.map(newest).into_iter().chain([String::new()]) {
+        let folder = crate::short_folder();
+        let content = format!("chitchat handled broadcasts 1\n{newest}{FINGERPRINT_OF_V1}\n");
+        fs::write(folder.path().join("handled"), content).expect("written");
+        let agent = ScriptedAgent::new();
+        let mut watcher = agent.watch(folder.path());
+
+        agent.serve(|| vec![version(1, 0), version(2, 0)]);
+
+        let line = watcher.json_line();
+        assert_eq!((&line["text"], &line["late"]), (&json!("v2"), &json!(false)), "{newest}");
+    }
 }
 
 #[test]

@@ -21,14 +21,11 @@ const BATCH_END: &str = r#"{"type":"batch_end"}"#;
 pub(super) struct Batches<F> {
     /// Returns the next event. Must be cancel-safe.
     next_line: F,
-    /// Agents before 0.1.8 mark only the end of the snapshot, so each change counts as a batch.
-    are_marked: bool,
-    is_in_snapshot: bool,
 }
 
 impl<F: AsyncFnMut() -> Result<String, Failure>> Batches<F> {
-    pub(super) fn new(next_line: F, are_marked: bool) -> Self {
-        Batches { next_line, are_marked, is_in_snapshot: true }
+    pub(super) fn new(next_line: F) -> Self {
+        Batches { next_line }
     }
 
     /// Waits for changes, and adds complete batches to `input`. An error means that the node is gone.
@@ -63,12 +60,11 @@ impl<F: AsyncFnMut() -> Result<String, Failure>> Batches<F> {
         let mut batch = String::new();
         while line != BATCH_END {
             batch.extend([&*line, "\n"]);
-            if line == SNAPSHOT_END || !(self.are_marked || self.is_in_snapshot) {
+            if line == SNAPSHOT_END {
                 break;
             }
             line = (self.next_line)().await?;
         }
-        self.is_in_snapshot = false;
         Ok(batch)
     }
 }
@@ -88,7 +84,7 @@ mod tests {
             Ok(line.to_owned())
         };
         let (mut input, last_run) = (String::new(), Duration::from_millis(last_run));
-        Batches::new(next_line, true).collect(&mut input, last_run).await.unwrap();
+        Batches::new(next_line).collect(&mut input, last_run).await.unwrap();
         input.lines().count()
     }
 
@@ -104,18 +100,6 @@ mod tests {
         assert_eq!(collected(flood, 0).await, 5);
         let steady = [(30, "change"), (0, BATCH_END)].into_iter().cycle();
         assert_eq!(collected(steady, 20_000).await, 4);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn continuous_changes_from_an_older_agent_need_no_markers() {
-        let mut lines = ["node", SNAPSHOT_END].into_iter();
-        let next_line = async || {
-            sleep(Duration::from_millis(30)).await;
-            Ok(lines.next().unwrap_or("change").to_owned())
-        };
-        let mut input = String::new();
-        Batches::new(next_line, false).collect(&mut input, Duration::ZERO).await.unwrap();
-        assert_eq!(input.lines().count(), 5);
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 //!
 //! The file of `--remember` has a header, and a line with the fingerprint of each broadcast. It
 //! keeps the latest ones instead of the unexpired ones, because no clock can be trusted after a
-//! reboot. Lines of JSON between them name the newest broadcast so far; 0.1.3 skips these.
+//! reboot. Lines of JSON between them name the newest broadcast so far.
 //!
 //! The file is locked while it is in use. It stays empty until a `watch` has reached its agent, so
 //! `--new` still applies after a start that failed.

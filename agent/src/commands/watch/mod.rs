@@ -23,7 +23,7 @@ use self::batches::Batches;
 use self::events::Events;
 use self::handler::Handler;
 use self::reaper::Reaper;
-use crate::client::{Client, Target, encoded};
+use crate::client::{Client, Lines, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::{output, platform};
@@ -149,22 +149,11 @@ async fn follow_keys(
 ) -> Result<Infallible, Failure> {
     let client = Client::new(&args.target);
     let wait = if args.no_wait { "&wait=false" } else { "" };
-    let path = format!("/v1/watch?prefix={}{wait}", encoded(&args.prefix));
-
-    // Returns the stream, and whether the agent marks the batches in it.
-    let connect = async || {
-        if !args.exec.is_empty() {
-            match client.stream(&format!("{path}&batches=true")).await {
-                // Agents before 0.1.8 reject the parameter.
-                Err(failure) if failure.is_usage() => {}
-                lines => return Ok((lines?, true)),
-            }
-        }
-        Ok((client.stream(&path).await?, false))
-    };
+    let batches = if args.exec.is_empty() { "" } else { "&batches=true" };
+    let path = format!("/v1/watch?prefix={}{wait}{batches}", encoded(&args.prefix));
 
     // If the first attempt fails, the command ends. After that, it reconnects.
-    let (mut lines, mut marks_batches) = connect().await?;
+    let mut lines = client.stream(&path).await?;
     // The stream does not reveal whether keys with this prefix are hidden, now or later.
     if args.target.is_http() {
         output::notice(
@@ -178,7 +167,7 @@ async fn follow_keys(
         let events = Events::new(lines, args.skip_renewals);
         let follow = async {
             match &mut handler {
-                Some(handler) => run(handler, events, marks_batches, &mut backoff).await,
+                Some(handler) => run(handler, events, &mut backoff).await,
                 None => print(events).await.map(Interruption::NodeIsGone),
             }
         };
@@ -193,23 +182,23 @@ async fn follow_keys(
             Interruption::Retry(pause) => {
                 output::notice(&format!("retrying with the whole state in {pause:?}"));
                 sleep(pause).await;
-                connect().await
+                client.stream(&path).await
             }
         };
-        (lines, marks_batches) = match connected {
-            Ok(stream) => stream,
-            Err(gone) => reconnect(&connect, &gone).await,
+        lines = match connected {
+            Ok(lines) => lines,
+            Err(gone) => reconnect(&client, &path, &gone).await,
         };
     }
 }
 
-async fn reconnect<T>(connect: impl AsyncFn() -> Result<T, Failure>, gone: &Failure) -> T {
+async fn reconnect<'a>(client: &'a Client, path: &str, gone: &Failure) -> Lines<'a> {
     output::notice(&format!("{gone}; waiting for it to return"));
     let mut has_reported_refusal = false;
     loop {
         sleep(RETRY_INTERVAL).await;
-        match connect().await {
-            Ok(stream) => return stream,
+        match client.stream(path).await {
+            Ok(lines) => return lines,
             Err(failure) if failure.is_unreachable() || has_reported_refusal => {}
             Err(refusal) => {
                 output::notice(&format!("{refusal}; trying again"));
@@ -252,10 +241,9 @@ async fn print(mut events: Events<'_>) -> Result<Failure, Failure> {
 async fn run(
     handler: &mut Handler<'_>,
     mut events: Events<'_>,
-    marks_batches: bool,
     backoff: &mut Option<Backoff>,
 ) -> Result<Interruption, Failure> {
-    let mut batches = Batches::new(async || events.next().await, marks_batches);
+    let mut batches = Batches::new(async || events.next().await);
     let mut last_run = Duration::ZERO;
     loop {
         let mut input = String::new();

@@ -60,7 +60,7 @@ async fn read(
             }
             // Also with --new, ask for all: some may have been sent meanwhile.
             Err(gone) => {
-                lines = reconnect(async || client.stream(path).await, &gone).await;
+                lines = reconnect(&client, path, &gone).await;
                 backlog.borrow_mut().record_reconnect();
             }
         }
