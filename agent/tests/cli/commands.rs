@@ -156,7 +156,7 @@ fn a_command_runs_although_changes_never_pause() {
 #[test]
 fn a_command_that_does_not_end_is_killed_and_runs_again_for_the_next_change() {
     let agent = Agent::start("a", &[]);
-    let mut command = chitchat(["watch", "--exec-timeout", "10ms", "--socket"]);
+    let mut command = chitchat(["watch", "--no-retry", "--exec-timeout", "10ms", "--socket"]);
     // `yes` blocks on its output, and ends with the test at the latest.
     let mut watcher = Running::start(command.arg(agent.socket()).args(["--exec", "yes"]));
     watcher.log_line("killed");
@@ -191,7 +191,7 @@ fn over_http_nothing_can_be_changed_and_only_chosen_keys_are_read() {
 
 #[test]
 fn watch_says_that_keys_may_be_hidden_only_over_http() {
-    let agent = Agent::start("a", &["--key", "service/web=x"]);
+    let agent = Agent::start("a", &["--key", "service/web=x", "--admin-show", "service/web"]);
     let url = format!("http://{}", agent.started["http"].as_str().expect("an address"));
     let socket = format!("--socket={}", agent.socket().display());
 

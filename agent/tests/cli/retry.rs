@@ -20,21 +20,23 @@ fn snapshot(watcher: &mut Running) -> Value {
 
 #[test]
 fn a_failed_run_is_followed_by_the_whole_state_and_then_by_changes_again() {
-    let agent = Agent::start("a", &["--key=old=1", "--key=kept=1"]);
-    let mut watcher = watch(&agent, &["--retry"], "grep -v key_deleted");
-    snapshot(&mut watcher);
+    for flags in [&[][..], &["--retry"], &["--no-retry", "--retry"]] {
+        let agent = Agent::start("a", &["--key=old=1", "--key=kept=1"]);
+        let mut watcher = watch(&agent, flags, "grep -v key_deleted");
+        snapshot(&mut watcher);
 
-    agent.run(&["delete", "old"]).success();
-    assert_eq!(snapshot(&mut watcher)["keys"], json!({"kept": "1"}));
+        agent.run(&["delete", "old"]).success();
+        assert_eq!(snapshot(&mut watcher)["keys"], json!({"kept": "1"}));
 
-    agent.run(&["set", "new=1"]).success();
-    assert_eq!(watcher.json_line()["type"], "key_set");
+        agent.run(&["set", "new=1"]).success();
+        assert_eq!(watcher.json_line()["type"], "key_set");
+    }
 }
 
 #[test]
 fn a_command_that_always_times_out_gets_growing_pauses_which_a_signal_ends() {
     let agent = Agent::start("a", &[]);
-    let mut watcher = watch(&agent, &["--retry", "--exec-timeout=10ms"], "exec sleep 60");
+    let mut watcher = watch(&agent, &["--exec-timeout=10ms"], "exec sleep 60");
 
     for pause in ["in 1s", "in 2s"] {
         assert!(watcher.log_line("retrying").contains(pause));
@@ -47,7 +49,7 @@ fn a_command_that_always_times_out_gets_growing_pauses_which_a_signal_ends() {
 #[test]
 fn a_retry_waits_for_an_agent_that_has_stopped() {
     let mut agent = Agent::start("a", &[]);
-    let mut watcher = watch(&agent, &["--retry"], "cat; false");
+    let mut watcher = watch(&agent, &[], "cat; false");
     snapshot(&mut watcher);
 
     agent.process.kill();
@@ -58,20 +60,24 @@ fn a_retry_waits_for_an_agent_that_has_stopped() {
 }
 
 #[test]
-fn without_the_flag_a_failure_only_suggests_it() {
+fn with_no_retry_a_failed_run_is_followed_by_the_next_change() {
     let agent = Agent::start("a", &[]);
-    let mut watcher = watch(&agent, &[], "cat; false");
+    let mut watcher = watch(&agent, &["--no-retry"], "cat; false");
     snapshot(&mut watcher);
-    assert!(watcher.log_line("\"sh\" failed").contains("--retry"));
+    watcher.log_line("\"sh\" failed");
 
     agent.run(&["set", "new=1"]).success();
     assert_eq!(watcher.json_line()["type"], "key_set");
 }
 
 #[test]
-fn the_flag_needs_a_command_and_excludes_broadcasts() {
-    for (args, cause) in [(&[][..], "--exec"), (&["--topic=t", "--exec", "true"], "--topic")] {
-        let error = run(chitchat(["watch", "--socket=/dev/null", "--retry"]).args(args)).failure(2);
+fn the_flags_need_a_command_and_broadcasts_cannot_be_retried() {
+    for (args, cause) in [
+        (&["--retry"][..], "--exec"),
+        (&["--no-retry"], "--exec"),
+        (&["--retry", "--topic=t", "--exec", "true"], "--topic"),
+    ] {
+        let error = run(chitchat(["watch", "--socket=/dev/null"]).args(args)).failure(2);
         assert!(error.contains(cause), "{error}");
     }
 }

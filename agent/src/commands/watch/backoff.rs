@@ -1,4 +1,4 @@
-//! The pauses of `watch --retry`.
+//! The pauses before `watch --exec` retries a command that has failed.
 
 use std::time::Duration;
 

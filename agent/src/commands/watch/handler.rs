@@ -35,8 +35,6 @@ pub(super) struct Handler<'a> {
     arguments: &'a [String],
     reaper: &'a Reaper,
     timeout: Duration,
-    /// Ends the notice about a failed run.
-    retry_hint: &'static str,
     has_run: bool,
     /// Why the last attempt to start it has failed.
     start_error: Option<String>,
@@ -57,14 +55,11 @@ impl<'a> Handler<'a> {
     pub(super) fn new(args: &'a WatchArgs, reaper: &'a Reaper) -> Option<Self> {
         let (program, arguments) = args.exec.split_first()?;
         let timeout = args.exec_timeout;
-        let could_retry = !args.retry && args.topic.is_none();
-        let retry_hint = if could_retry { "; use --retry so that no change is lost" } else { "" };
         Some(Handler {
             program,
             arguments,
             reaper,
             timeout,
-            retry_hint,
             has_run: false,
             start_error: None,
             run: None,
@@ -124,7 +119,6 @@ impl<'a> Handler<'a> {
     pub(super) async fn finish(&mut self, input: String) -> bool {
         let Some(Run { stdin, exit, group, terminal, .. }) = &mut self.run else { return false };
         let terminal = terminal.as_ref();
-        let hint = self.retry_hint;
         let program = self.program;
 
         // A daemon inherits the pipe, and may read it late or never, so the run does not wait for this.
@@ -140,7 +134,7 @@ impl<'a> Handler<'a> {
                 Ok(status) if terminal.is_some_and(|tty| tty.pass_on_interrupt(*status)) => {
                     pending().await
                 }
-                Ok(status) => output::notice(&format!("{program:?} failed: {status}{hint}")),
+                Ok(status) => output::notice(&format!("{program:?} failed: {status}")),
                 Err(error) => output::notice(&format!("cannot wait for {program:?}: {error}")),
             }
             wait_for_group(*group).await;
@@ -161,7 +155,7 @@ impl<'a> Handler<'a> {
         if ended.is_err() {
             let limit = humantime::format_duration(self.timeout);
             output::notice(&format!(
-                "killed {program:?} after {limit}; raise --exec-timeout if it needs longer{hint}"
+                "killed {program:?} after {limit}; raise --exec-timeout if it needs longer"
             ));
             self.stop().await;
         }

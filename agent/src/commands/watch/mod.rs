@@ -58,19 +58,21 @@ pub(crate) struct WatchArgs {
     /// receives on standard input. All remaining arguments go to the command, so put --exec last.
     ///
     /// Only one instance runs at a time, including its child processes. Changes that arrive in the
-    /// meantime are batched for the next run, and an atomic update is never split between runs. Keys
-    /// and values come from other nodes, so treat them as untrusted input.
+    /// meantime are batched for the next run, and an atomic update is never split between runs. If a
+    /// run fails or times out, the next one receives the whole state, after a pause that doubles from
+    /// 1s to at most 30s. Keys and values come from other nodes, so treat them as untrusted input.
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_names = ["COMMAND", "ARGS"])]
     exec: Vec<String>,
     /// Send SIGTERM to the command and its child processes after this time, and SIGKILL 5s later.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     exec_timeout: Duration,
-    /// If the command fails or times out, run it again with the whole current state.
-    ///
-    /// The pause doubles from 1s to at most 30s, until a run succeeds. Not available with --topic,
-    /// which handles each broadcast at most once.
-    #[arg(long, requires = "exec", conflicts_with = "topic")]
+    /// Retry a command that fails or times out. This is the default, except with --topic, which
+    /// handles each broadcast at most once.
+    #[arg(long, requires = "exec", conflicts_with = "topic", overrides_with = "no_retry")]
     retry: bool,
+    /// Do not retry a command that fails or times out, so the changes of that run are lost.
+    #[arg(long, requires = "exec")]
+    no_retry: bool,
     /// Do not wait for the node to catch up. The initial state may be missing live members.
     #[arg(long)]
     no_wait: bool,
@@ -162,7 +164,7 @@ async fn follow_keys(
         );
     }
 
-    let mut backoff = args.retry.then(Backoff::default);
+    let mut backoff = (!args.no_retry).then(Backoff::default);
     loop {
         let events = Events::new(lines, args.skip_renewals);
         let follow = async {
