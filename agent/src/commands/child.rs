@@ -19,6 +19,12 @@ pub(super) fn command(program: impl AsRef<OsStr>, arguments: &[impl AsRef<OsStr>
     command
 }
 
+/// On Linux, makes this process the parent of each descendant whose own parent exits.
+pub(super) fn adopt_orphans() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+}
+
 /// The exits of all children, including the orphans that this process inherits as a subreaper or as
 /// the first process of a container. Nothing else may wait for a child.
 pub(super) struct Exits(unix::Signal);

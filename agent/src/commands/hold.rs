@@ -1,5 +1,6 @@
 //! `chitchat hold`: a key that ends with its service.
 
+mod orphans;
 mod signals;
 
 use std::ffi::OsString;
@@ -17,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::orphans::Orphans;
 use self::signals::Forwarder;
 use super::child::{self, Exits};
 use super::keys::{key_path, warn_if_held_back};
@@ -41,7 +43,8 @@ const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
 ///
 /// The key is renewed while the command runs, even across agent restarts, and is deleted when the
 /// command exits. If `hold` itself is killed, the key expires. `hold` forwards signals to the
-/// command and exits with the command's exit code.
+/// command and exits with the command's exit code. On Linux, a signal that stops the command also
+/// reaches the processes that outlive it.
 #[derive(Args)]
 #[command(
     after_help = "Example:\n  chitchat hold service/web 10.0.0.7:8080 -- ./server --port 8080"
@@ -284,7 +287,8 @@ impl Lease {
     }
 }
 
-/// Runs the command until it exits, and forwards signals to it.
+/// Runs the command until it exits, and forwards signals to it. If one of them has stopped it, this
+/// also deletes the key and stops the remaining processes.
 async fn run(
     mut command: Command,
     key: &mut HeldKey<'_>,
@@ -295,20 +299,28 @@ async fn run(
     let mut signals = Signals::new(&signals)?;
     platform::take_over_stop_signals();
 
-    let exits = Exits::new()?;
+    let mut exits = Exits::new()?;
+    let orphans = Orphans::adopt();
     let pid = Pid::from_child(&command.spawn()?);
     // Only now, so that a command under `nohup` inherits that it is ignored.
     let _ = signals.add(Signal::HUP);
 
-    tokio::select! {
+    let mut forwarder = Forwarder::new(&mut signals, pid);
+    let status = tokio::select! {
         biased;
-        status = exit_status(pid, exits) => Ok(status),
-        never = Forwarder::new(signals, pid).run(key, drain) => match never {},
+        status = exit_status(pid, &mut exits) => status,
+        never = forwarder.run(key, drain) => match never {},
+    };
+
+    if let Some(signal) = forwarder.cause_of(status).await {
+        key.release().await;
+        orphans.stop(signal, &mut signals, &mut exits).await;
     }
+    Ok(status)
 }
 
 /// Waits for the command, and reaps other children in the meantime.
-async fn exit_status(command: Pid, mut exits: Exits) -> ExitStatus {
+async fn exit_status(command: Pid, exits: &mut Exits) -> ExitStatus {
     loop {
         let (pid, status) = exits.next().await;
         if pid == command {

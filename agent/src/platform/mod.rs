@@ -27,6 +27,8 @@ pub(crate) use first_process::take_over_stop_signals;
 #[cfg(unix)]
 pub(crate) use listening::descendant_listeners;
 #[cfg(unix)]
+pub(crate) use processes::children;
+#[cfg(unix)]
 pub(crate) use signals::{Received, Signals, is_ignored};
 pub(crate) use system::{
     Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,

@@ -5,6 +5,16 @@ use std::fs;
 use std::iter::successors;
 use std::path::{Path, PathBuf};
 
+use rustix::process::Pid;
+
+/// The children of this process that it has not reaped, as far as the system tells.
+pub(crate) fn children() -> Vec<Pid> {
+    let Some(current) = Process::current() else { return Vec::new() };
+
+    let children = Processes::read().0.into_values().filter(|it| it.parent == current.id);
+    children.filter_map(|child| Pid::from_raw(child.id_seen_by(&current)?)).collect()
+}
+
 pub(super) struct Process {
     /// The id in `/proc`, which may belong to an outer PID namespace.
     id: i32,
@@ -34,6 +44,11 @@ impl Process {
     /// The id in its own PID namespace.
     pub(super) fn inner_id(&self) -> Option<i32> {
         self.nested_ids.last().copied()
+    }
+
+    /// The id in the PID namespace of an ancestor.
+    fn id_seen_by(&self, ancestor: &Process) -> Option<i32> {
+        self.nested_ids.get(ancestor.depth().checked_sub(1)?).copied()
     }
 
     fn depth(&self) -> usize {

@@ -24,7 +24,7 @@ pub(crate) fn send(agent: &Agent, text: &str) {
     agent.run(&["broadcast", "t", text, "--ttl", "1h"]).success();
 }
 
-fn is_running(pid: &str) -> bool {
+pub(crate) fn is_running(pid: &str) -> bool {
     test_kill_process(Pid::from_raw(pid.trim().parse().expect("a number")).expect("a pid")).is_ok()
 }
 

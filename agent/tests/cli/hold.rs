@@ -14,7 +14,7 @@ use crate::agent::Agent;
 use crate::process::{Running, chitchat, run};
 
 /// Holds the key `web` for a shell script.
-fn hold(agent: &Agent, ttl: &str, script: &str) -> Command {
+pub(crate) fn hold(agent: &Agent, ttl: &str, script: &str) -> Command {
     let mut command = chitchat(["hold", "web", "up", "--ttl", ttl, "--socket"]);
     command.arg(agent.socket()).args(["--", "sh", "-c", script]);
     command

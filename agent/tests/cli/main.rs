@@ -13,6 +13,8 @@ mod condition;
 mod config;
 #[cfg(target_os = "linux")]
 mod container;
+#[cfg(target_os = "linux")]
+mod descendants;
 mod doctor;
 mod document;
 mod durability;

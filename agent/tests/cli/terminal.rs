@@ -179,6 +179,21 @@ fn a_signal_from_the_keyboard_reaches_the_command_of_hold_once() {
     }
 }
 
+/// A shell starts its background jobs with SIGINT ignored.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn ctrl_c_also_stops_a_background_job_of_the_command_of_hold() {
+    let agent = Agent::start("a", &[]);
+    let script = r#"-- sh -c 'trap "" HUP; echo $PPID; sh -c "echo \$\$; exec sleep 600" & wait'"#;
+    let Some((mut session, _)) = hold_in_terminal(&agent, script) else { return };
+    let job = session.screen.line();
+
+    session.press("\x03");
+
+    assert_eq!(session.screen.wait(), Some(130));
+    assert!(!crate::handlers::is_running(&job));
+}
+
 /// An agent drops a client that falls behind, but only after a minute. This one ends its stream
 /// after many events, which `members` only finds out by reading them all.
 #[test]

@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::fs::File;
+use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use humantime::format_duration;
@@ -15,25 +17,44 @@ use super::HeldKey;
 use crate::output;
 use crate::platform::{self, Received, Signals};
 
-/// A command that still serves this long after QUIT or WINCH is assumed not to stop on them.
-const SURVIVAL_TIME: Duration = Duration::from_secs(10);
+/// A process that still serves this long after a signal such as QUIT is assumed not to stop on it.
+pub(super) const SURVIVAL_TIME: Duration = Duration::from_secs(10);
 
-pub(super) struct Forwarder {
-    signals: Signals,
+pub(super) struct Forwarder<'a> {
+    signals: &'a mut Signals,
     command: Pid,
     /// Whether TERM or INT has arrived. The other stop signals are ambiguous: QUIT stops nginx, but
     /// only makes a JVM print its threads.
     is_terminating: bool,
+    last_signal: Option<Received>,
+    last_stop_signal: Option<Received>,
 }
 
-impl Forwarder {
-    pub(super) fn new(signals: Signals, command: Pid) -> Forwarder {
-        Forwarder { signals, command, is_terminating: false }
+impl<'a> Forwarder<'a> {
+    pub(super) fn new(signals: &'a mut Signals, command: Pid) -> Self {
+        Forwarder {
+            signals,
+            command,
+            is_terminating: false,
+            last_signal: None,
+            last_stop_signal: None,
+        }
     }
 
-    /// Drop this once the command is reaped, because its process id can then be reused.
+    /// The signal that has killed the command, or else the last one that has asked it to stop.
+    pub(super) async fn cause_of(mut self, exit: ExitStatus) -> Option<Received> {
+        // A signal for the whole process group can end the command before it is read here.
+        while let Ok(received) = timeout(Duration::ZERO, self.signals.next()).await {
+            self.record(received);
+        }
+
+        let fatal = self.last_signal.filter(|last| exit.signal() == Some(last.signal.as_raw()));
+        fatal.or(self.last_stop_signal)
+    }
+
+    /// Cancel this once the command is reaped, because its process id can then be reused.
     pub(super) async fn run(
-        mut self,
+        &mut self,
         key: &mut HeldKey<'_>,
         drain: Option<Duration>,
     ) -> Infallible {
@@ -105,7 +126,7 @@ impl Forwarder {
     async fn next_stop_signal(&mut self) -> Received {
         loop {
             let received = self.signals.next().await;
-            self.is_terminating |= terminates(received.signal);
+            self.record(received);
             if asks_to_stop(received.signal) {
                 return received;
             }
@@ -113,16 +134,28 @@ impl Forwarder {
         }
     }
 
-    /// Skips a signal that the command has already received, because many programs exit immediately
-    /// on a second one.
-    fn forward(&self, Received { signal, is_from_keyboard }: Received) {
-        // Unlike rustix, nix allows for a group whose leader is outside this PID namespace.
-        let command = unistd::Pid::from_raw(self.command.as_raw_pid());
-        let has_arrived = is_from_keyboard && getpgid(Some(command)) == Ok(getpgrp());
-        if !has_arrived {
-            // It may just have exited.
-            let _ = kill_process(self.command, signal);
+    fn record(&mut self, received: Received) {
+        self.is_terminating |= terminates(received.signal);
+        self.last_signal = Some(received);
+        if asks_to_stop(received.signal) {
+            self.last_stop_signal = Some(received);
         }
+    }
+
+    fn forward(&self, received: Received) {
+        forward(received, self.command);
+    }
+}
+
+/// Skips a signal that the child has already received, because many programs exit immediately on a
+/// second one.
+pub(super) fn forward(Received { signal, is_from_keyboard }: Received, child: Pid) {
+    // Unlike rustix, nix allows for a group whose leader is outside this PID namespace.
+    let group = getpgid(Some(unistd::Pid::from_raw(child.as_raw_pid())));
+    let has_arrived = is_from_keyboard && group == Ok(getpgrp());
+    if !has_arrived {
+        // It may just have exited.
+        let _ = kill_process(child, signal);
     }
 }
 

@@ -11,7 +11,7 @@ use std::process::ExitStatus;
 use rustix::process::Pid;
 use tokio::sync::oneshot;
 
-use crate::commands::child::Exits;
+use crate::commands::child::{self, Exits};
 
 /// Passes on the exit status of the current run's command, and discards all others.
 #[derive(Default)]
@@ -28,8 +28,7 @@ impl Reaper {
         let mut exits = Exits::new()?;
         // An orphan that has exited stays in its group until it is reaped, which the first process
         // of a container may never do.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+        child::adopt_orphans();
 
         Ok(async move {
             loop {
