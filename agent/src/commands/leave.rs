@@ -18,7 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Leave the cluster gracefully and stop the agent.
 ///
-/// Waits up to 5s for the agent to stop, so that another one can start immediately.
+/// The node tries for up to 15s to have peers confirm the leave and its last writes. The command
+/// exits with code 1 if none does, unless no other member remains. Either way, it waits up to 5s
+/// for the agent to stop, so that another one can start immediately.
 #[derive(Args)]
 pub(crate) struct LeaveArgs {
     /// Print JSON.
@@ -32,14 +34,14 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), Failure> {
     let client = Client::new(&args.target);
     let socket = client.socket_id();
     let (left, agent) = client.request_with_pid(Method::POST, "/v1/leave", String::new()).await?;
-    let printed = print(&left, args.json);
+    let reported = report(&left, args.json);
 
     // If the agent is its container's first process, no other one can start there.
     if let Some(agent) = agent.filter(|agent| !agent.is_init()) {
         // The node has left either way.
         let _ = timeout(EXIT_TIMEOUT, stopped(agent, &client, socket)).await;
     }
-    printed
+    reported
 }
 
 /// Waits until the agent has released its ports and its state directory.
@@ -54,23 +56,36 @@ async fn stopped(agent: Pid, client: &Client, socket: Option<SocketId>) {
     }
 }
 
-fn print(left: &Left, json: bool) -> Result<(), Failure> {
-    if json {
+fn report(left: &Left, json: bool) -> Result<(), Failure> {
+    let is_unconfirmed = left.confirmed == 0 && left.needed > 0;
+    let printed = if json {
         output::json(left)
-    } else if left.confirmed == 0 && left.needed > 0 {
-        output::line(
-            "The node has left, but no peer confirmed it. Others may mark it dead, and miss its \
-             last writes.",
-        )
-    } else if left.confirmed < left.needed {
-        output::line(&format!(
+    } else if is_unconfirmed {
+        Ok(())
+    } else {
+        output::line(&summary(left))
+    };
+
+    // A closed output counts as success, so the verdict comes first.
+    if is_unconfirmed {
+        return Err(Failure::failed(
+            "the node has left, but no peer confirmed it, so others may mark it dead and miss its \
+             last writes; check `chitchat members` on another node",
+        ));
+    }
+    printed
+}
+
+fn summary(left: &Left) -> String {
+    if left.confirmed < left.needed {
+        format!(
             "The node has left. Only {} of {} peers confirmed it, so some may mark it dead for a \
              while.",
             left.confirmed, left.needed
-        ))
+        )
     } else if left.needed == 0 {
-        output::line("The node has left. No remaining member was reachable.")
+        "The node has left. No remaining member was reachable.".to_owned()
     } else {
-        output::line("The node has left, and its peers have confirmed it.")
+        "The node has left, and its peers have confirmed it.".to_owned()
     }
 }

@@ -30,6 +30,7 @@ mod inputs;
 mod installed;
 mod join;
 mod keys;
+mod leave;
 mod log;
 mod memory_limit;
 mod node;

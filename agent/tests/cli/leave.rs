@@ -1,0 +1,49 @@
+//! The exit code of `chitchat leave`.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+
+use chitchat_test_support::wait::accept;
+use serde_json::{Value, json};
+
+use crate::agent::{Agent, detecting};
+use crate::process::{Ended, chitchat, run};
+
+/// Runs the command against a server that reports this outcome.
+fn leave(outcome: &Value, flags: &[&str]) -> Ended {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let response = format!("HTTP/1.1 200 OK\r\n\r\n{outcome}");
+    std::thread::spawn(move || {
+        let mut stream = accept(&listener);
+        let _ = stream.read(&mut [0; 1_000]).expect("a request");
+        stream.write_all(response.as_bytes()).expect("sent");
+    });
+
+    run(chitchat(["leave", "--url", &url]).args(flags))
+}
+
+#[test]
+fn leave_fails_only_if_a_confirmation_was_needed_and_none_came() {
+    for (confirmed, needed, code) in [(0, 0, 0), (0, 1, 1), (0, 3, 1), (1, 3, 0), (3, 3, 0)] {
+        let outcome = json!({"confirmed": confirmed, "needed": needed});
+        assert_eq!(leave(&outcome, &[]).code, Some(code), "{outcome}");
+
+        let ended = leave(&outcome, &["--json"]);
+        assert_eq!(ended.code, Some(code), "{outcome}");
+        assert_eq!(serde_json::from_str(&ended.out).ok(), Some(outcome));
+    }
+}
+
+#[test]
+fn an_unconfirmed_leave_fails_but_the_agent_exits_with_success() {
+    let peer = Agent::start("peer", &[]);
+    let mut agent = Agent::start("a", &["--seeds", peer.addr(), &detecting()]);
+    agent.until_alive(2);
+    peer.process.signal("STOP");
+
+    let error = agent.run(&["leave"]).failure(1);
+
+    assert!(error.contains("no peer confirmed"), "{error}");
+    assert_eq!(agent.process.wait(), Some(0));
+}
