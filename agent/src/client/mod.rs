@@ -37,6 +37,21 @@ pub(crate) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
+/// What to read from a node that has not caught up with its cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum View {
+    /// Absence and lists wait briefly for the node to catch up, and then fail.
+    Complete,
+    /// What the node has received so far.
+    Partial,
+}
+
+impl View {
+    pub(crate) fn of_flag(no_wait: bool) -> View {
+        if no_wait { View::Partial } else { View::Complete }
+    }
+}
+
 /// A client of a node's API.
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -55,6 +70,11 @@ impl Client {
         self
     }
 
+    /// Whether the node is reached at a read-only HTTP address, which may hide keys.
+    pub(crate) fn is_http(&self) -> bool {
+        self.target.is_http()
+    }
+
     /// Identifies the agent's current socket, if there is one, without connecting to it.
     pub(crate) fn socket_id(&self) -> Option<SocketId> {
         self.target.socket_id()
@@ -63,6 +83,24 @@ impl Client {
     /// Sends a GET request. `path` starts with a slash and must be encoded.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.request(Method::GET, path, String::new()).await
+    }
+
+    /// Reads `/v1/nodes` or one of its members.
+    pub(crate) async fn get_members<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        view: View,
+    ) -> Result<T, Failure> {
+        if view == View::Complete {
+            return self.get(path).await;
+        }
+
+        let separator = if path.contains('?') { '&' } else { '?' };
+        match self.get(&format!("{path}{separator}wait=false")).await {
+            // An agent of 0.1.15 rejects the parameter, and never waits.
+            Err(failure) if failure.is_usage() => self.get(path).await,
+            response => response,
+        }
     }
 
     pub(crate) async fn request<T: DeserializeOwned>(

@@ -12,18 +12,24 @@ use rustix::fs::{FileType, fstat};
 use serde::Serialize;
 
 use super::node_in_path;
-use crate::client::{Client, Target, encoded};
+use crate::client::{Client, Target, View, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 
 /// Print the value of a key.
+///
+/// Exits with code 4 if the node or key does not exist. An agent that has not caught up with its
+/// cluster cannot tell that, so the command waits briefly for it, and then exits with code 1.
 #[derive(Args)]
 #[command(override_usage = "chitchat get [OPTIONS] [NODE] <KEY>")]
 pub(crate) struct GetArgs {
     /// The key, optionally preceded by the node that owns it [default: the connected node]
     #[arg(required = true, num_args = 1..=2, value_name = "KEY")]
     node_and_key: Vec<String>,
+    /// Do not wait for the agent to catch up. A node that it has not seen yet counts as missing.
+    #[arg(long)]
+    no_wait: bool,
     /// Print the value as JSON.
     #[arg(long)]
     json: bool,
@@ -34,7 +40,7 @@ pub(crate) struct GetArgs {
 /// Set keys on the connected node and replicate them to the cluster.
 ///
 /// Multi-key updates are atomic: no node sees a partial update, and if one key is rejected, nothing
-/// changes.
+/// changes. A key is rejected while `hold` holds it.
 #[derive(Args)]
 #[command(override_usage = "chitchat set [OPTIONS] <KEY> [VALUE]\n       \
                             chitchat set [OPTIONS] <KEY=VALUE>...")]
@@ -59,6 +65,8 @@ pub(crate) struct SetArgs {
 }
 
 /// Delete keys from the connected node in one atomic update.
+///
+/// Fails and changes nothing if `hold` holds one of the keys.
 #[derive(Args)]
 pub(crate) struct DeleteArgs {
     /// The keys to delete
@@ -82,13 +90,15 @@ struct Value<'a> {
 }
 
 pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
-    let (path, key) = match &args.node_and_key[..] {
-        [node, key] => (format!("/v1/nodes/{}", node_in_path(node)?), key),
-        [key, ..] => ("/v1/self".to_owned(), key),
+    let (path, key, view) = match &args.node_and_key[..] {
+        [node, key] => {
+            (format!("/v1/nodes/{}", node_in_path(node)?), key, View::of_flag(args.no_wait))
+        }
+        [key, ..] => ("/v1/self".to_owned(), key, View::Complete),
         [] => return Err(Failure::usage("the key is missing; pass it as an argument")),
     };
     let client = Client::new(&args.target);
-    let node: Node = client.get(&format!("{path}?prefix={}", encoded(key))).await?;
+    let node: Node = client.get_members(&format!("{path}?prefix={}", encoded(key)), view).await?;
     let Some(value) = node.keys.get(key) else {
         let node = &node.node_id;
         return Err(if args.target.is_http() {

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::node_in_path;
-use crate::client::{Client, Target, encoded};
+use crate::client::{Client, Target, View, encoded};
 use crate::exit::Failure;
 use crate::families::reached_over;
 use crate::output::{self, Style, Table};
@@ -31,6 +31,9 @@ const ENDLESS: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 const STATUSES: [&str; 5] = ["alive", "dead", "left", "scheduled_for_deletion", "duplicate"];
 
 /// List the nodes of the cluster, or show one of them with all its keys.
+///
+/// Until the agent has caught up with its cluster, the table shows the nodes that it has seen so far,
+/// with a note. A list in JSON, or a node that is missing, waits briefly instead, and then fails.
 #[derive(Args)]
 pub(crate) struct MembersArgs {
     /// Show only this node.
@@ -47,6 +50,9 @@ pub(crate) struct MembersArgs {
     /// Refresh the list on every change until you press Ctrl-C.
     #[arg(long, conflicts_with_all = ["node", "json"])]
     watch: bool,
+    /// Do not wait for the agent to catch up. The result may be missing live members.
+    #[arg(long)]
+    no_wait: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -60,8 +66,10 @@ fn key_value(text: &str) -> Result<String, &'static str> {
 
 pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
     let client = Client::new(&args.target);
+    let view = View::of_flag(args.no_wait);
     if let Some(node) = &args.node {
-        let node: Node = client.get(&format!("/v1/nodes/{}", node_in_path(node)?)).await?;
+        let path = format!("/v1/nodes/{}", node_in_path(node)?);
+        let node: Node = client.get_members(&path, view).await?;
         return if args.json { output::json(&node) } else { show(&node) };
     }
     let filter = |name: &'static str, values: &[String]| {
@@ -70,14 +78,14 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
     let parameters = [filter("where", &args.key_values), filter("status", &args.status)].concat();
     let path = format!("/v1/nodes?{}", parameters.join("&"));
     if args.json {
-        return output::json(&client.get::<Nodes>(&path).await?);
+        return output::json(&client.get_members::<Nodes>(&path, view).await?);
     }
     // In a container, this process shares the agent's limit on memory.
     let client = client.with_header(MAX_VALUE_LEN, 4 * KEYS_WIDTH as u64);
     if args.watch {
         return follow(&client, &path).await;
     }
-    let nodes: Nodes = client.get(&path).await?;
+    let nodes: Nodes = client.get_members(&path, View::Partial).await?;
     if let Some(note) = incompleteness(&client).await {
         output::notice(&note);
     }
@@ -88,7 +96,9 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
 async fn incompleteness(client: &Client) -> Option<&'static str> {
     let condition: NodeCondition = client.get("/v1/condition").await.ok()?;
     let note = "note: this node has not caught up with its cluster, so others may be missing";
-    (!condition.caught_up).then_some(note)
+    // The nodes of a new cluster need a few intervals to rule out other members.
+    let is_healthy = condition.ready && condition.problems.is_empty();
+    (!condition.caught_up && !is_healthy).then_some(note)
 }
 
 /// Over which families the node is reached, if it listens on both.
@@ -115,7 +125,7 @@ async fn follow(client: &Client, path: &str) -> Result<(), Failure> {
     };
     let print = async {
         loop {
-            let nodes: Nodes = client.get(path).await?;
+            let nodes: Nodes = client.get_members(path, View::Partial).await?;
             let mut lines = list(nodes, families(client).await);
             lines.extend(incompleteness(client).await.map(str::to_owned));
             output::line(&format!("{CLEAR}{}", lines.join("\n")))?;

@@ -24,14 +24,12 @@ use tokio::time::timeout;
 pub(crate) use agent::router;
 use network::NodeFacts;
 
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, View};
 use crate::config::paths::{DEFAULT_FILE, default_file};
 use crate::config::{Config, ConfigError, Flags};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
 
-/// The members, with only the keys that say where they serve HTTP.
-const NODES_PATH: &str = "/v1/nodes?prefix=metrics-";
 /// After this time, it says what it is waiting for.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
@@ -120,7 +118,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         Some(config) => args.target.or_socket(&config.admin.socket),
         None => args.target.clone(),
     });
-    let nodes = client.get::<Nodes>(NODES_PATH).await;
+    let nodes = members(&client).await;
 
     let ask_agent = async || {
         nodes.as_ref().ok()?;
@@ -163,6 +161,13 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
             }
         }
     }
+}
+
+/// The members that the node has seen so far, with the keys that say where they serve HTTP.
+async fn members(client: &Client) -> Result<Nodes, Failure> {
+    // Over HTTP, a prefix is rejected if its keys are hidden.
+    let path = if client.is_http() { "/v1/nodes" } else { "/v1/nodes?prefix=metrics-" };
+    client.get_members(path, View::Partial).await
 }
 
 async fn examine_file(

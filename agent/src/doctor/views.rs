@@ -7,11 +7,10 @@ use std::time::Duration;
 use chitchat_admin::api::{
     METRICS_IP, METRICS_PORT, Node, NodeCondition, Nodes, ProblemKind, Status,
 };
-use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Findings, Level, NODES_PATH};
+use super::{Findings, Level, members};
 use crate::client::{Client, Target};
 
 /// Maximum number of other nodes to compare with.
@@ -41,7 +40,7 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
     );
     if !matches!(&differences, Some(found) if found.is_empty()) {
         sleep(SETTLING_TIME).await;
-        if let Ok(nodes) = client.get(NODES_PATH).await {
+        if let Ok(nodes) = members(client).await {
             differences = compare(view(&nodes), &peers).await;
         }
     }
@@ -65,8 +64,10 @@ pub(super) async fn examine(client: &Client, nodes: &Nodes, findings: &mut Findi
 
 /// A node that rejects this node's state for its size does not say so in gossip.
 async fn examine_limits(own_id: &str, peers: &[(String, SocketAddr)], findings: &mut Findings) {
-    for (node_id, problems) in fetch(peers, "/v1/condition", |it: NodeCondition| it.problems).await
-    {
+    let read_problems = async |client: Client| {
+        client.get("/v1/condition").await.ok().map(|condition: NodeCondition| condition.problems)
+    };
+    for (node_id, problems) in fetch(peers, read_problems).await {
         let about_this = problems
             .into_iter()
             .find(|it| it.kind == ProblemKind::Limits && it.node_id.as_deref() == Some(own_id));
@@ -80,19 +81,15 @@ async fn examine_limits(own_id: &str, peers: &[(String, SocketAddr)], findings: 
     }
 }
 
-/// What to keep of the response of each peer that responds.
-async fn fetch<T: DeserializeOwned, Kept: Send + 'static>(
+/// What `read` returns for each peer that responds in time.
+async fn fetch<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
     peers: &[(String, SocketAddr)],
-    path: &'static str,
-    keep: impl Fn(T) -> Kept + Copy + Send + 'static,
-) -> Vec<(String, Kept)> {
+    read: impl Fn(Client) -> F,
+) -> Vec<(String, T)> {
     let mut requests = JoinSet::new();
     for (node_id, addr) in peers.iter().cloned() {
-        requests.spawn(async move {
-            let client = Client::new(&Target::http(addr));
-            let response = timeout(RESPONSE_TIMEOUT, client.get(path)).await;
-            Some((node_id, keep(response.ok()?.ok()?)))
-        });
+        let response = timeout(RESPONSE_TIMEOUT, read(Client::new(&Target::http(addr))));
+        requests.spawn(async move { Some((node_id, response.await.ok()??)) });
     }
     requests.join_all().await.into_iter().flatten().collect()
 }
@@ -112,7 +109,8 @@ fn others(nodes: &Nodes) -> Vec<(String, SocketAddr)> {
 
 /// Describes how the views of others differ from `own`. `None` if no other node responds.
 async fn compare(own: View, peers: &[(String, SocketAddr)]) -> Option<Vec<String>> {
-    let views = fetch(peers, "/v1/nodes", |nodes: Nodes| view(&nodes)).await;
+    let read_view = async |client: Client| Some(view(&members(&client).await.ok()?));
+    let views = fetch(peers, read_view).await;
     if views.is_empty() {
         return None;
     }
@@ -121,12 +119,12 @@ async fn compare(own: View, peers: &[(String, SocketAddr)]) -> Option<Vec<String
         let differing = own.iter().filter(|(member, alive)| theirs.get(*member) != Some(*alive));
         // If the other node does not know a dead member, that is no difference.
         let differing = differing.filter(|(member, alive)| **alive || theirs.contains_key(*member));
-        let members: Vec<_> = differing.map(|(member, _)| format!("{member:?}")).collect();
-        if !members.is_empty() {
+        let names: Vec<_> = differing.map(|(member, _)| format!("{member:?}")).collect();
+        if !names.is_empty() {
             differences.push(format!(
                 "node {node_id:?} and this node disagree on the status of {}; check that these \
                  nodes can reach each other's gossip ports",
-                members.join(", ")
+                names.join(", ")
             ));
         }
     }

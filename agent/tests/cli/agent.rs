@@ -124,12 +124,12 @@ impl Agent {
         self.run(&["members", node, "--json"]).json()["keys"].take()
     }
 
-    /// Repeats a command until its output satisfies the condition.
+    /// Repeats a command that reads the partial view until its output satisfies the condition.
     #[track_caller]
     pub(crate) fn until(&self, args: &[&str], holds: impl Fn(&Value) -> bool) -> Value {
         let mut answer = Value::Null;
         let has_held = holds_eventually(|| {
-            answer = self.run(args).json();
+            answer = self.run(&[args, &["--no-wait"]].concat()).json();
             holds(&answer)
         });
         assert!(has_held, "timed out repeating {args:?}; its last output: {answer}");

@@ -91,7 +91,7 @@ impl Nodes<'_> {
 
     /// Waits until the first node's view of the second satisfies a condition.
     fn until_second(&self, holds: impl Fn(&Value) -> bool) {
-        let command = ["members", "--json", "--socket", "node-1/admin.sock"];
+        let command = ["members", "--json", "--no-wait", "--socket", "node-1/admin.sock"];
         let members = || run(chitchat(command).current_dir(self.folder)).json();
         block_until("the view of the second node", || holds(&members()["nodes"][1]));
     }

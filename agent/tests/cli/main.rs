@@ -29,6 +29,7 @@ mod host_state;
 mod inputs;
 mod installed;
 mod join;
+mod joining;
 mod keys;
 mod leave;
 mod log;

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use chitchat_test_support::process::Process;
 use chitchat_test_support::wait::finishes;
 
-use crate::agent::{Agent, silent_address};
+use crate::agent::Agent;
 use crate::process::{Running, chitchat};
 
 #[test]
@@ -52,17 +52,5 @@ fn watch_exits_with_its_reader_although_nothing_changes() {
         // Some shells and runtimes use sockets as pipes.
         let (reader, writer) = UnixStream::pair().expect("sockets");
         check(args, last, Box::new(reader), writer.into());
-    }
-}
-
-#[test]
-fn reads_say_that_the_node_has_not_caught_up() {
-    let (_socket, seed) = silent_address();
-    for (args, caught_up) in [(&["--seeds", &seed][..], false), (&[], true)] {
-        let agent = Agent::start("a", args);
-
-        assert_eq!(agent.run(&["members", "--json"]).json()["caught_up"], caught_up);
-        assert_eq!(agent.run(&["members"]).err.contains("not caught up"), !caught_up);
-        assert_eq!(agent.run(&["get", "b", "k"]).failure(4).contains("not caught up"), !caught_up);
     }
 }
