@@ -27,6 +27,15 @@ fn start(agent: &Agent, ttl: &str) -> Running {
     hold
 }
 
+/// Like [`start`], with the value `new`.
+fn start_with_new_value(agent: &Agent, ttl: &str) -> Running {
+    let mut command = chitchat(["hold", "web", "new", "--ttl", ttl, "--socket"]);
+    command.arg(agent.socket()).args(["--", "sh", "-c", "echo started; read _"]);
+    let mut hold = Running::start(command.stdin(Stdio::piped()));
+    hold.line();
+    hold
+}
+
 fn until_held(agent: &Agent, node: &str, is_held: bool) {
     agent.until(&["members", node, "--json"], |node| (node["keys"]["web"] == "up") == is_held);
 }
@@ -238,7 +247,7 @@ fn after_a_drain_only_a_server_that_is_not_stopping_is_listed_again() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_key_is_restored_after_a_drain_only_while_it_has_no_other_value() {
     let agent = Agent::start("a", &[]);
-    let mut servers = ["taken", "freed", "taken-later"].map(|key| {
+    let mut servers = ["taken", "freed"].map(|key| {
         let mut command = chitchat(["hold", key, "old", "--ttl=1s", "--drain=0s", "--socket"]);
         let script = "trap 'echo quit' QUIT; echo; while kill -0 $PPID; do sleep 0.5; done";
         command.arg(agent.socket()).args(["--", "env", "--default-signal", "sh", "-c", script]);
@@ -248,29 +257,22 @@ fn a_key_is_restored_after_a_drain_only_while_it_has_no_other_value() {
         hold.line();
         hold
     });
-    let until_restored =
-        |key| agent.until(&["members", "a", "--json"], |node| node["keys"][key] == "old");
 
     agent.run(&["set", "taken=new", "freed=new"]).success();
     for server in &mut servers {
         server.log_line("keeps running");
     }
-    until_restored("taken-later");
-    // A renewal that is already on its way can still overwrite the value.
-    block_until("the new value outlasts several renewals", || {
-        agent.run(&["set", "taken=new", "taken-later=new"]).success();
-        (0..3).all(|_| {
-            agent.run(&["delete", "freed"]).success();
-            let keys = until_restored("freed")["keys"].take();
-            keys["taken"] == "new" && keys["taken-later"] == "new"
-        })
-    });
+    assert_eq!(agent.keys_of("a"), json!({"taken": "new", "freed": "new"}));
+
+    agent.run(&["delete", "freed"]).success();
+    agent.until(&["members", "a", "--json"], |node| node["keys"]["freed"] == "old");
+    assert_eq!(agent.keys_of("a"), json!({"taken": "new", "freed": "old"}));
 
     for server in &mut servers {
         server.signal("TERM");
         server.wait();
     }
-    assert_eq!(agent.keys_of("a"), json!({"taken": "new", "taken-later": "new"}));
+    assert_eq!(agent.keys_of("a"), json!({"taken": "new"}));
 }
 
 #[test]
@@ -351,8 +353,7 @@ fn a_key_with_two_holders_stays_while_either_runs() {
 fn the_older_of_two_holders_is_told_while_the_key_has_the_other_value() {
     let agent = Agent::start("a", &[]);
     let mut old = start(&agent, "1s");
-    let mut command = chitchat(["hold", "web", "new", "--ttl=1h", "--socket"]);
-    let mut new = Running::start(command.arg(agent.socket()).args(["--", "sleep", "600"]));
+    let mut new = start_with_new_value(&agent, "1h");
 
     old.log_line(r#"the key "web" has the value of a newer"#);
     assert_eq!(agent.keys_of("a"), json!({"web": "new"}));
@@ -364,21 +365,60 @@ fn the_older_of_two_holders_is_told_while_the_key_has_the_other_value() {
 }
 
 #[test]
-fn set_and_delete_warn_that_a_key_is_held() {
+fn the_newer_of_two_holders_keeps_the_key_after_a_restart_of_the_agent() {
     let agent = Agent::start("a", &[]);
-    let _hold = start(&agent, "1h");
+    // The difference in age must exceed the latency of a request.
+    let script = "sleep 2; echo started; read _";
+    let mut old = Running::start(hold(&agent, "24h", script).stdin(Stdio::piped()));
+    old.line();
+    let _new = start_with_new_value(&agent, "24h");
+
+    // The older holder reaches the next agent last.
+    old.signal("STOP");
+    let agent = agent.restart("a");
+    agent.until(&["members", "a", "--json"], |node| node["keys"]["web"] == "new");
+    old.signal("CONT");
+
+    old.log_line("has the value of a newer");
+    assert_eq!(agent.keys_of("a"), json!({"web": "new"}));
+}
+
+#[test]
+fn the_older_holder_takes_over_from_a_killed_one_before_the_key_expires() {
+    let agent = Agent::start("a", &[]);
+    let _old = start(&agent, "24h");
+    let mut new = start_with_new_value(&agent, "10s");
+    let mut command = chitchat(["watch", "--skip-renewals", "--socket"]);
+    let mut watch = Running::start(command.arg(agent.socket()));
+    while watch.json_line()["type"] != "snapshot_end" {}
+
+    new.kill();
+
+    let event = watch.json_line();
+    assert_eq!((&event["type"], &event["value"]), (&json!("key_set"), &json!("up")));
+}
+
+#[test]
+fn set_and_delete_of_a_held_key_fail_and_change_nothing() {
+    let agent = Agent::start("a", &["--key=zone=a"]);
+    let mut hold = start(&agent, "1h");
 
     for args in [
         &["set", "web", "down"][..],
+        &["set", "web", "down", "--ttl=1h"],
         &["delete", "web"],
-        &["set", "web=down", "zone=a", "--json"],
+        &["delete", "web", "--ttl=1s"],
+        &["set", "web=down", "zone=b", "--json"],
         &["delete", "web", "zone"],
     ] {
-        let ended = agent.run(args);
-        assert!(ended.err.contains(r#"the key "web" is held"#), "{ended:?}");
-        assert_eq!((ended.code, ended.err.lines().count()), (Some(0), 1), "{ended:?}");
+        let error = agent.run(args).failure(1);
+        assert!(error.contains(r#""web" is held"#), "{args:?}: {error}");
+        assert_eq!(agent.keys_of("a"), json!({"web": "up", "zone": "a"}), "{args:?}");
     }
-    assert_eq!(agent.run(&["set", "zone", "b"]).err, "");
+
+    hold.signal("TERM");
+    hold.wait();
+    agent.run(&["set", "web", "down"]).success();
 }
 
 #[test]
