@@ -55,11 +55,3 @@ mod transport;
 
 pub use config::PlainUdpConfig;
 pub use transport::{PlainUdpSender, PlainUdpTransport};
-
-/// The former name of `SettingError`.
-#[deprecated(note = "use `chitchat::transport::SettingError`")]
-pub type PlainUdpConfigError = chitchat_transport::SettingError;
-
-/// The former name of `Inbox`.
-#[deprecated(note = "use `chitchat::transport::Inbox`")]
-pub type PlainUdpReceiver = chitchat_transport::Inbox;

@@ -103,7 +103,3 @@ pub use reports::Reports;
 pub use settings::{SettingError, check_settings, setting_millis};
 pub use small_mtu::SmallMtu;
 pub use stats::TransportStats;
-
-/// The former name of `EventSink`.
-#[deprecated(note = "use `EventSink`")]
-pub type News = EventSink;

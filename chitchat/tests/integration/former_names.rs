@@ -13,14 +13,3 @@ async fn former_names_of_the_node_work() {
     let mut watcher: chitchat::LiveNodesWatcher = node.live_nodes_watcher();
     assert_eq!(live(&watcher.current()), 1);
 }
-
-#[cfg(feature = "tcp")]
-#[test]
-fn former_names_of_tcp_work() {
-    use chitchat::tcp::{PlainTcpTransport, TcpConfig, TcpConfigError};
-
-    let mut config = TcpConfig::default();
-    config.max_connections = 1;
-    let error: TcpConfigError = PlainTcpTransport::with_config(config).unwrap_err();
-    assert_eq!(error.setting, "max_connections");
-}

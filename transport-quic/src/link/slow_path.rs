@@ -13,8 +13,8 @@ use crate::link::QuicLink;
 
 /// The maximum queueing delay. The streams of a new connection last this long at a push every 20 ms.
 const MAX_QUEUE: Duration = Duration::from_millis(400);
-/// The maximum round trip, including any queue. Up to here, the 64 streams that earlier releases
-/// allow suffice for a node's highest rate of pushes.
+/// The maximum round trip, including any queue. Up to here, 64 streams suffice for a node's highest
+/// rate of pushes.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(700);
 
 /// Returns whether acknowledgements take too long, or have been missing for that long.

@@ -27,8 +27,7 @@ pub(super) const MAX_STREAMS: u32 = 256;
 /// The maximum number of streams with bulk. They carry 3 MiB in messages of 64 KiB, so fewer would
 /// slow down transfers on long links.
 pub(super) const BULK_STREAMS: u32 = 48;
-/// The minimum limit for a peer that sends bulk, which leaves a quarter for smaller messages. Earlier
-/// releases always have this limit.
+/// The minimum limit for a peer that sends bulk, which leaves a quarter for smaller messages.
 const LIMIT_WITH_BULK: u32 = BULK_STREAMS / 3 * 4;
 
 /// The limit on the incoming streams of a connection. It never shrinks.

@@ -29,8 +29,8 @@ pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(1);
 pub(crate) const LONGEST_DELAY_IF_REJECTED: Duration = Duration::from_secs(5);
 /// The first delay after a peer has reported that it is busy.
 ///
-/// It does not exceed the ordinary maximum, because up to 0.1.7, a node that shuts down gives the
-/// same response, and it must be found quickly after its restart.
+/// It starts at the ordinary maximum, because a busy peer needs longer to recover than a round of
+/// gossip, and each dial adds to its load.
 const FIRST_DELAY_IF_BUSY: Duration = LONGEST_DELAY;
 /// The maximum delay for a busy peer.
 ///
