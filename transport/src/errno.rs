@@ -82,7 +82,7 @@ pub fn classify_send(error: &io::Error) -> Failure {
 }
 
 pub(crate) fn refused() -> Class {
-    Class::Peer(UnreachableReason::Rejected)
+    Class::Peer(UnreachableReason::PortClosed)
 }
 
 pub(crate) fn host_unreachable() -> Class {

@@ -348,7 +348,7 @@ mod tests {
         assert_eq!((sink.stats().messages_sent, sink.stats().bytes_sent), (1, 5));
         for addr in [addrs[2], addrs[0]] {
             let Some(Inbound::Report(report)) = receiver.try_recv() else { panic!("no report") };
-            let (node_id, reason) = (Some("node-1".into()), UnreachableReason::Rejected);
+            let (node_id, reason) = (Some("node-1".into()), UnreachableReason::PortClosed);
             assert_eq!(report, Report::Unreachable { node_id, addr, reason });
         }
     }

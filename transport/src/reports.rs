@@ -151,7 +151,7 @@ mod tests {
 
     fn unreachable(port: u16) -> Report {
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        Report::Unreachable { node_id: None, addr, reason: UnreachableReason::Rejected }
+        Report::Unreachable { node_id: None, addr, reason: UnreachableReason::PortClosed }
     }
 
     #[tokio::test(start_paused = true)]

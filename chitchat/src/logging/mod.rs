@@ -572,7 +572,7 @@ mod tests {
         quic.credentials_expire_at = Some(SystemTime::UNIX_EPOCH);
         quic.ip_protocol = Some("UDP".into());
 
-        for reason in [UnreachableReason::Rejected, UnreachableReason::TimedOut] {
+        for reason in [UnreachableReason::PortClosed, UnreachableReason::TimedOut] {
             let has_hint = reason == UnreachableReason::TimedOut;
             write_report(&Report::Unreachable { node_id: None, addr, reason }, &quic, None, 0);
 

@@ -205,11 +205,11 @@ pub(crate) fn is_about_former_address(core: &Core, report: &Report) -> bool {
 
 /// Makes a seed optional if the transport reports it as unreachable. It is still contacted.
 pub(crate) fn observe_report(core: &mut Core, report: &Report) {
-    use UnreachableReason::{HostUnreachable, NetworkUnreachable, Prohibited, Rejected};
+    use UnreachableReason::{HostUnreachable, NetworkUnreachable, PortClosed, Prohibited};
 
     let Report::Unreachable { addr, reason, .. } = report else { return };
     let is_conclusive =
-        matches!(reason, Rejected | HostUnreachable | NetworkUnreachable | Prohibited);
+        matches!(reason, PortClosed | HostUnreachable | NetworkUnreachable | Prohibited);
     if !is_conclusive || core.node.is_synced() {
         return;
     }

@@ -23,7 +23,7 @@ impl TunnelError {
     /// timeout, a router's rejection or a proxy that is down, or live nodes may be marked dead.
     #[must_use]
     pub fn refused() -> Self {
-        Self(UnreachableReason::Rejected)
+        Self(UnreachableReason::PortClosed)
     }
 }
 

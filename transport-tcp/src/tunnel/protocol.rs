@@ -100,7 +100,7 @@ async fn open_stream(
         opened.unwrap_or_else(|panic| Err(format!("the connector panicked: {panic}").into()));
 
     opened.map_err(|TunnelError(reason)| {
-        if reason == UnreachableReason::Rejected {
+        if reason == UnreachableReason::PortClosed {
             hub.refused(addr);
         }
         ConnectError::Unreachable(reason)

@@ -335,7 +335,7 @@ impl NetworkState {
         }
 
         let node_id = to.node_id().cloned();
-        let reason = UnreachableReason::Rejected;
+        let reason = UnreachableReason::PortClosed;
         let at = Instant::now() + self.latency(conditions);
         self.deliver(id, at, Inbound::Report(Report::Unreachable { node_id, addr, reason }));
     }

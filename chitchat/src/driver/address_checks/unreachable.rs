@@ -81,7 +81,7 @@ impl Unreachable {
         snapshot: &ClusterStateSnapshot,
         now: Timestamp,
     ) {
-        use UnreachableReason::{Busy, ForeignCluster, Other, Rejected};
+        use UnreachableReason::{Busy, ForeignCluster, Other, PortClosed};
 
         let (node_id, addr, error, severity) = match report {
             // The member is there, and will accept a later dial.
@@ -91,7 +91,7 @@ impl Unreachable {
             }
             Report::Unreachable { node_id: Some(node_id), addr, reason } => {
                 // A paused or congested member causes a timeout or a stalled handshake instead.
-                let has_answered = matches!(reason, Rejected | ForeignCluster(_) | Other(_));
+                let has_answered = matches!(reason, PortClosed | ForeignCluster(_) | Other(_));
                 let severity = if has_answered { Severity::Warning } else { Severity::Info };
                 (node_id, addr, reason.to_string(), severity)
             }

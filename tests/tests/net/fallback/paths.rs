@@ -122,7 +122,7 @@ async fn a_seed_with_one_closed_port_is_not_reported_as_absent() {
     gateway.close_tcp().await;
     let to = Destination::addr(gateway.addr);
     a.ask_until(&to, "a timeout", || unreachable_because(&a, &UnreachableReason::TimedOut)).await;
-    assert!(!unreachable_because(&a, &UnreachableReason::Rejected));
+    assert!(!unreachable_because(&a, &UnreachableReason::PortClosed));
 }
 
 #[tokio::test(start_paused = true)]

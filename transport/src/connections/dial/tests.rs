@@ -433,7 +433,7 @@ async fn a_seed_that_refuses_is_reported_at_once_and_its_dial_goes_on() {
     harness.place(7, "seed", SECOND);
     harness.dial([7]).await;
     harness.hub.refused(addr(7));
-    let reason = UnreachableReason::Rejected;
+    let reason = UnreachableReason::PortClosed;
     let Some(Inbound::Report(report)) = harness.inbox.try_recv() else { panic!("no report") };
     assert_eq!(report, Report::Unreachable { node_id: None, addr: addr(7), reason });
     sleep(SECOND * 5).await;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::UnreachableReason::{Busy, HandshakeStalled, Rejected, TimedOut};
+use crate::UnreachableReason::{Busy, HandshakeStalled, PortClosed, TimedOut};
 use crate::connections::ConnectError;
 use crate::connections::answer::Progress;
 use crate::connections::fallback::peers::LONGEST_HEAD_START;
@@ -206,7 +206,7 @@ impl CarrierRace {
     }
 
     fn fallback_failed(&mut self, error: ConnectError, now: Instant) {
-        let is_refused = matches!(error, ConnectError::Unreachable(Rejected));
+        let is_refused = matches!(error, ConnectError::Unreachable(PortClosed));
         let is_reset = matches!(error, ConnectError::Gone);
         if is_refused {
             self.refusals.add(Carrier::Fallback);

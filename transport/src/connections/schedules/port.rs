@@ -43,7 +43,7 @@ impl Port {
                 hub.refused(addr);
                 pending().await
             }
-            Self::Closed => Err(ConnectError::Unreachable(UnreachableReason::Rejected)),
+            Self::Closed => Err(ConnectError::Unreachable(UnreachableReason::PortClosed)),
             Self::Resets => Err(ConnectError::Gone),
             Self::Proxy(closes_after) => {
                 hub.carrier_answered(addr, carrier);

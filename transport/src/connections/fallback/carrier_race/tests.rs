@@ -58,7 +58,7 @@ fn a_busy_peer_cancels_the_fallback_unless_its_handshake_is_running() {
 
 #[test]
 fn refusals_of_both_carriers_are_reported_immediately_in_either_order() {
-    let fallback_refused = || Failed(Fallback, Unreachable(Rejected));
+    let fallback_refused = || Failed(Fallback, Unreachable(PortClosed));
     for [first, second] in
         [[PreferredRefused, fallback_refused()], [fallback_refused(), PreferredRefused]]
     {
@@ -71,7 +71,7 @@ fn refusals_of_both_carriers_are_reported_immediately_in_either_order() {
 #[test]
 fn the_last_pause_lets_a_held_refusal_be_reported() {
     let mut race = CarrierRace::with_both_dialling();
-    race.at(300, Failed(Fallback, Unreachable(Rejected)));
+    race.at(300, Failed(Fallback, Unreachable(PortClosed)));
     assert!(race.at(310, Failed(Preferred, Unreachable(TimedOut))).is_empty());
     assert!(matches!(race.at(550, RefusalTimeout)[..], [Action::Report(Refusal::Only(Fallback))]));
     assert!(matches!(race.at(600, StageTimeout)[..], [Action::Fail(Unreachable(TimedOut))]));
