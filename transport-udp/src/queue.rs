@@ -24,7 +24,7 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// A queued datagram.
 #[derive(Debug, Clone)]
-pub(crate) struct Outgoing {
+pub(crate) struct QueuedDatagram {
     pub(crate) bytes: Bytes,
     pub(crate) to: SocketAddr,
     /// The local address to send from, if it matters.
@@ -36,7 +36,7 @@ pub(crate) struct Outgoing {
     pub(crate) queued_at: Instant,
 }
 
-impl Outgoing {
+impl QueuedDatagram {
     fn cost(&self) -> usize {
         self.bytes.len() + ENTRY_OVERHEAD
     }
@@ -44,7 +44,7 @@ impl Outgoing {
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: VecDeque<Outgoing>,
+    waiting: VecDeque<QueuedDatagram>,
     /// The sum of the costs of all waiting datagrams.
     bytes: usize,
     closed: bool,
@@ -63,7 +63,7 @@ impl SendQueue {
         Self { state: Mutex::default(), limit, filled: Notify::new() }
     }
 
-    pub(crate) fn push(&self, outgoing: Outgoing) -> Result<(), SendError> {
+    pub(crate) fn push(&self, outgoing: QueuedDatagram) -> Result<(), SendError> {
         let mut state = self.lock();
         if state.closed {
             return Err(SendError::Closed);
@@ -83,7 +83,7 @@ impl SendQueue {
         Ok(())
     }
 
-    pub(crate) fn pop(&self) -> Option<Outgoing> {
+    pub(crate) fn pop(&self) -> Option<QueuedDatagram> {
         let mut state = self.lock();
         let outgoing = state.waiting.pop_front()?;
         state.bytes -= outgoing.cost();
@@ -92,7 +92,7 @@ impl SendQueue {
     }
 
     /// Puts a datagram back to the front. The queue may exceed its limit by this one.
-    pub(crate) fn put_back(&self, outgoing: Outgoing) {
+    pub(crate) fn put_back(&self, outgoing: QueuedDatagram) {
         let mut state = self.lock();
         state.bytes += outgoing.cost();
         state.waiting.push_front(outgoing);
@@ -138,10 +138,10 @@ impl SendQueue {
 mod tests {
     use super::*;
 
-    fn outgoing(len: usize) -> Outgoing {
+    fn outgoing(len: usize) -> QueuedDatagram {
         let to = "127.0.0.1:9".parse().unwrap();
         let bytes = Bytes::from(vec![0; len]);
-        Outgoing {
+        QueuedDatagram {
             bytes,
             to,
             destination: Destination::addr(to),

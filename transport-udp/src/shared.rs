@@ -16,7 +16,7 @@ use tracing::Instrument as _;
 use crate::config::PlainUdpConfig;
 use crate::mtu::MtuWatch;
 use crate::paths::{Path, PathTable};
-use crate::queue::{Outgoing, SendQueue};
+use crate::queue::{QueuedDatagram, SendQueue};
 
 /// The state of a transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl Shared {
         bytes: Bytes,
     ) -> Result<(), SendError> {
         let queue = self.queues.get(path.socket).ok_or(SendError::NoUsableAddress)?;
-        queue.push(Outgoing {
+        queue.push(QueuedDatagram {
             bytes,
             to: path.addr,
             source: path.source,
@@ -133,7 +133,7 @@ impl Shared {
     }
 
     /// Queues a failed datagram for another address of its destination, and returns whether it did.
-    pub(crate) fn reroute(&self, mut outgoing: Outgoing) -> bool {
+    pub(crate) fn reroute(&self, mut outgoing: QueuedDatagram) -> bool {
         let Some(path) = self.paths().choose(&outgoing.destination, Instant::now()) else {
             return false;
         };

@@ -54,16 +54,16 @@ pub fn inbox(limits: InboxLimits) -> (InboxSender, Inbox) {
 }
 
 /// The name of a peer; `None` for reports, and for peers that have no share.
-type Peer = Option<Arc<str>>;
+type ShareName = Option<Arc<str>>;
 
 /// A fair queue: one queue per peer, served in the order of the time spent on each.
 #[derive(Debug, Default)]
 struct FairQueue {
-    queues: BTreeMap<Peer, PeerQueue>,
+    queues: BTreeMap<ShareName, PeerQueue>,
     /// The sum of `bytes` over all queues.
     bytes: usize,
     /// The peer whose entry the node is handling, and since when.
-    serving: Option<(Peer, Instant)>,
+    serving: Option<(ShareName, Instant)>,
     /// The `time_spent` of the peer that was picked last, which was the lowest of all waiting
     /// peers. A new or idle peer starts from here, so that it cannot save up time and then starve
     /// others.

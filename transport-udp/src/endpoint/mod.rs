@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::config::MAX_DATAGRAM;
 use crate::mtu::{self, Probe};
 use crate::paths::Path;
-use crate::queue::{Outgoing, SendQueue};
+use crate::queue::{QueuedDatagram, SendQueue};
 use crate::shared::{Phase, Shared};
 use crate::socket::{Arrival, Datagrams, OpenSocket};
 
@@ -325,7 +325,7 @@ impl<O: OpenSocket> Endpoint<O> {
         &mut self,
         socket: &O::Socket,
         queue: &SendQueue,
-        mut outgoing: Outgoing,
+        mut outgoing: QueuedDatagram,
         failure: Failure,
         now: Instant,
     ) {
@@ -360,7 +360,7 @@ impl<O: OpenSocket> Endpoint<O> {
 
     /// Drops a datagram that cannot be sent. If its address is the problem, reports that, and tries
     /// another address of the destination first.
-    fn give_up_on_addr(&self, outgoing: Outgoing, class: Class, now: Instant) {
+    fn give_up_on_addr(&self, outgoing: QueuedDatagram, class: Class, now: Instant) {
         let whole_family = class == Class::Family;
         let reason = match class {
             Class::Peer(reason) => reason,

@@ -30,7 +30,7 @@ use crate::connections::race::race;
 use crate::connections::table::NextDial;
 use crate::connections::tasks::log_panic;
 use crate::connections::temporary;
-use crate::connections::waiting::Peer;
+use crate::connections::waiting::Recipient;
 use crate::{Report, UnreachableReason};
 
 pub(crate) use attempts::{Attempts, Owner};
@@ -38,7 +38,7 @@ use attempts::{NodeDial, Prospect};
 
 /// Dials a peer for which messages are waiting, until it is reached or all its addresses have
 /// failed.
-pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
+pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Recipient) {
     let Some(addrs) = addrs_to_dial(&hub, &peer).await else { return };
 
     let begun = Instant::now();
@@ -50,7 +50,7 @@ pub(crate) async fn reach<P: Protocol>(hub: Arc<Hub<P>>, peer: Peer) {
 
 /// Dials an address again, in case a load balancer picks another node this time.
 pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
-    let peer = Peer::Addr(addr);
+    let peer = Recipient::Addr(addr);
     if addrs_to_dial(&hub, &peer).await.is_none() {
         return;
     }
@@ -77,7 +77,7 @@ pub(crate) async fn explore<P: Protocol>(hub: Arc<Hub<P>>, addr: SocketAddr) {
 /// Waits for a peer's backoff to expire, and returns the addresses to dial.
 ///
 /// Returns `None` if no messages are waiting for the peer any more.
-async fn addrs_to_dial<P: Protocol>(hub: &Hub<P>, peer: &Peer) -> Option<Vec<SocketAddr>> {
+async fn addrs_to_dial<P: Protocol>(hub: &Hub<P>, peer: &Recipient) -> Option<Vec<SocketAddr>> {
     loop {
         // Do not hold the lock while waiting.
         let next = hub.connections().next_dial(peer, Instant::now());
@@ -93,7 +93,7 @@ async fn addrs_to_dial<P: Protocol>(hub: &Hub<P>, peer: &Peer) -> Option<Vec<Soc
 }
 
 /// Drops the messages for a peer that could not be reached. Gossip will send newer ones.
-fn give_up<P: Protocol>(hub: &Hub<P>, peer: &Peer) {
+fn give_up<P: Protocol>(hub: &Hub<P>, peer: &Recipient) {
     let dropped = hub.connections().give_up(peer);
     hub.sink.counters.dropped_sending.add(dropped as u64);
 }

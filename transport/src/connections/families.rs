@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::AddressFamily;
 use crate::connections::dial::attempt_in_background;
 use crate::connections::fallback::is_fallback;
-use crate::connections::{Connections, Hub, Link, Peer, Protocol, Wire};
+use crate::connections::{Connections, Hub, Link, Protocol, Recipient, Wire};
 
 /// A path is clearly slower if its round trip exceeds 1.25 times that of the other by this much. A
 /// handshake provides few samples, and they include the scheduling delays of both hosts.
@@ -61,7 +61,7 @@ fn is_clearly_faster<W: Wire>(link: &Link<W>, other: &Link<W>) -> bool {
 pub(crate) fn compare<W: Wire>(
     connections: &mut Connections<W>,
     new: &Link<W>,
-    reached: Option<&Peer>,
+    reached: Option<&Recipient>,
 ) {
     let Some(old) = rival(connections, new) else { return };
     let new_wins = is_clearly_faster(new, &old);
@@ -71,7 +71,7 @@ pub(crate) fn compare<W: Wire>(
     }
 
     // The peer may close the old connection before the new one ends, and then needs a dial.
-    let is_test = matches!(reached, Some(Peer::Addr(_)));
+    let is_test = matches!(reached, Some(Recipient::Addr(_)));
     if is_test {
         connections.order.prefer(winner.remote(), new.node_id());
     }
@@ -128,6 +128,6 @@ fn next_retry<W: Wire>(
 async fn retry<P: Protocol>(hub: Arc<Hub<P>>, node_id: Arc<str>, addr: SocketAddr) {
     let begun = Instant::now();
     if let Ok(established) = attempt_in_background(Arc::clone(&hub), addr, node_id).await {
-        hub.add_link(established, Some(&Peer::Addr(addr)), begun.elapsed());
+        hub.add_link(established, Some(&Recipient::Addr(addr)), begun.elapsed());
     }
 }

@@ -24,27 +24,27 @@ const MAX_WAITING: usize = 4_096;
 /// Gossip repeats its requests, and a slow peer would otherwise get them all in one burst, with
 /// heartbeats that look more recent than they are. Messages that were sent together stay together.
 const STALE_AFTER: Duration = Duration::from_secs(1);
-/// The same for a [`Peer::Addr`], which gets only requests that replace each other. It is below the
+/// The same for a [`Recipient::Addr`], which gets only requests that replace each other. It is below the
 /// default gossip interval, so that a seed gets a single request.
 const STALE_AFTER_AT_ADDR: Duration = Duration::from_millis(400);
 
 /// The recipient of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "there are no others")]
-pub enum Peer {
+pub enum Recipient {
     /// A known node, and no other.
     Node(Arc<str>),
     /// Any node that listens at this address.
     Addr(SocketAddr),
 }
 
-impl Peer {
+impl Recipient {
     /// Returns the node that must be there, if known.
     #[must_use]
     pub fn node_id(&self) -> Option<&Arc<str>> {
         match self {
-            Peer::Node(node_id) => Some(node_id),
-            Peer::Addr(_) => None,
+            Recipient::Node(node_id) => Some(node_id),
+            Recipient::Addr(_) => None,
         }
     }
 }
@@ -70,10 +70,10 @@ impl Waiting {
     }
 
     /// Drops the small messages that have waited too long, and returns their number.
-    fn drop_stale(&mut self, peer: &Peer) -> u64 {
+    fn drop_stale(&mut self, peer: &Recipient) -> u64 {
         let stale_after = match peer {
-            Peer::Node(_) => STALE_AFTER,
-            Peer::Addr(_) => STALE_AFTER_AT_ADDR,
+            Recipient::Node(_) => STALE_AFTER,
+            Recipient::Addr(_) => STALE_AFTER_AT_ADDR,
         };
 
         let mut dropped = 0;
@@ -90,7 +90,7 @@ impl Waiting {
 /// All peers that are being dialled, each by one task.
 #[derive(Debug)]
 pub(crate) struct WaitingRoom {
-    peers: HashMap<Peer, Waiting>,
+    peers: HashMap<Recipient, Waiting>,
     queue_bytes: usize,
     total: Arc<TotalBytes>,
     /// How many stale messages have been dropped.
@@ -105,7 +105,7 @@ impl WaitingRoom {
     /// Stores a message until the peer is reached. Returns whether the caller must start a dial.
     pub(crate) fn push(
         &mut self,
-        peer: &Peer,
+        peer: &Recipient,
         addrs: Vec<SocketAddr>,
         message: Bytes,
     ) -> Result<bool, SendError> {
@@ -135,7 +135,7 @@ impl WaitingRoom {
     ///
     /// If no messages are waiting, removes the peer and returns `None`, so that the next message
     /// starts a new dial.
-    pub(crate) fn addrs(&mut self, peer: &Peer) -> Option<Vec<SocketAddr>> {
+    pub(crate) fn addrs(&mut self, peer: &Recipient) -> Option<Vec<SocketAddr>> {
         let waiting = self.peers.get(peer)?;
         if waiting.queue.is_empty() {
             self.peers.remove(peer);
@@ -145,7 +145,7 @@ impl WaitingRoom {
     }
 
     /// Takes the messages for a peer, but keeps its entry, because its dial is still running.
-    pub(crate) fn take_messages(&mut self, peer: &Peer) -> Vec<Bytes> {
+    pub(crate) fn take_messages(&mut self, peer: &Recipient) -> Vec<Bytes> {
         let Some(waiting) = self.peers.get_mut(peer) else { return Vec::new() };
         waiting.queued_at.clear();
         let next = || waiting.queue.pop_small().or_else(|| waiting.queue.pop_bulk());
@@ -153,12 +153,12 @@ impl WaitingRoom {
     }
 
     /// Stops waiting for a peer. Returns its messages.
-    pub(crate) fn remove(&mut self, peer: &Peer) -> Vec<Bytes> {
+    pub(crate) fn remove(&mut self, peer: &Recipient) -> Vec<Bytes> {
         self.peers.remove(peer).map_or_else(Vec::new, |waiting| waiting.queue.close())
     }
 
     /// Returns each address of each peer for which messages are waiting.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = (&Peer, SocketAddr)> {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (&Recipient, SocketAddr)> {
         let with_messages = self.peers.iter().filter(|(_, waiting)| !waiting.queue.is_empty());
         with_messages
             .flat_map(|(peer, waiting)| waiting.addrs.iter().map(move |addr| (peer, *addr)))
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_peer_is_dialled_once_and_its_messages_come_out_in_order() {
         let mut room = WaitingRoom::new(1 << 20, TotalBytes::new(1 << 20));
-        let peer = Peer::Node("n".into());
+        let peer = Recipient::Node("n".into());
         let addrs = vec!["192.0.2.1:7".parse().unwrap()];
         assert_eq!(room.push(&peer, addrs.clone(), Bytes::from_static(b"1")), Ok(true));
         assert_eq!(room.push(&peer, addrs.clone(), Bytes::from_static(b"2")), Ok(false));
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn addresses_are_replaced_by_others_and_not_by_fewer_of_the_same() {
         let mut room = WaitingRoom::new(1 << 20, TotalBytes::new(1 << 20));
-        let peer = Peer::Node("n".into());
+        let peer = Recipient::Node("n".into());
         let addr = |host| SocketAddr::from(([192, 0, 2, host], 7));
         let mut push = |addrs: Vec<SocketAddr>| {
             room.push(&peer, addrs, Bytes::from_static(b"m")).unwrap();
@@ -206,10 +206,10 @@ mod tests {
     fn the_number_of_peers_is_bounded() {
         let mut room = WaitingRoom::new(1 << 20, TotalBytes::new(1 << 30));
         for port in 0..4_096 {
-            let peer = Peer::Addr(SocketAddr::from(([192, 0, 2, 1], port)));
+            let peer = Recipient::Addr(SocketAddr::from(([192, 0, 2, 1], port)));
             assert_eq!(room.push(&peer, Vec::new(), Bytes::new()), Ok(true));
         }
-        let one_more = Peer::Node("n".into());
+        let one_more = Recipient::Node("n".into());
         let rejected = room.push(&one_more, Vec::new(), Bytes::new());
         assert_eq!(rejected, Err(SendError::QueueFull));
         assert_eq!(room.clear(), 4_096);
@@ -218,7 +218,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_newer_message_replaces_stale_ones_but_the_last_ones_wait_for_as_long_as_it_takes() {
         let mut room = WaitingRoom::new(1 << 20, TotalBytes::new(1 << 20));
-        let peer = Peer::Node("n".into());
+        let peer = Recipient::Node("n".into());
         room.push(&peer, Vec::new(), vec![9; BULK_FROM + 1].into()).unwrap();
         for round in 0..5 {
             for _ in 0..2 {
