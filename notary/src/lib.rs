@@ -63,9 +63,10 @@ pub trait Notary: Send + Sync + fmt::Debug {
     fn verify(&self, key: &PublicKey, head: &[u8], signature: &Signature) -> bool;
 
     /// Returns whether the name that a rejected peer presented belongs to no node of this cluster.
-    /// Not part of the API.
-    #[doc(hidden)]
-    fn __is_foreign(&self, _presented: &str) -> bool {
+    ///
+    /// The node then reports a reused address as unreachable, instead of raising an alert about
+    /// certificates. The default is `false`.
+    fn is_foreign(&self, _presented: &str) -> bool {
         false
     }
 }

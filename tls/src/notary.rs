@@ -119,7 +119,7 @@ impl Notary for TlsNotary {
             .any(|algorithm| algorithm.verify_signature(key, head, signature).is_ok())
     }
 
-    fn __is_foreign(&self, presented: &str) -> bool {
+    fn is_foreign(&self, presented: &str) -> bool {
         let names = &self.tls.binding.names;
         is_foreign(presented, &names.template, &names.cluster_id)
     }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use chitchat_tls::{NodeTls, PeerRole};
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::__internal::{Hooks, Includes};
+use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{
     CloseCode, ConnectError, End, Established, Hub, Link, Links, OpenSockets, Proof, Protocol,
     RemoteNode,
@@ -261,11 +261,6 @@ pub(crate) fn look_after<P: Includes<Quic>>(hub: &Hub<P>, links: &Links<P::Wire>
 impl Protocol for Quic {
     const NAME: &'static str = "quic";
     const IP_PROTOCOL: Option<&'static str> = Some("UDP");
-    const __HOOKS: Hooks<Self> = Hooks {
-        uses_host_network: |quic| quic.network.is_none(),
-        jitter_seed: |quic| quic.network.as_ref().map(|network| network.next_seed()),
-        ..Hooks::DEFAULT
-    };
     type Wire = QuicWire;
     type Stream = (Connection, ConnectionGuard);
 
@@ -311,6 +306,14 @@ impl Protocol for Quic {
 
     fn abort(&self) {
         self.quinn_tasks.abort();
+    }
+
+    fn uses_host_network(&self) -> bool {
+        self.network.is_none()
+    }
+
+    fn jitter_seed(&self) -> Option<u64> {
+        self.network.as_ref().map(|network| network.next_seed())
     }
 
     fn tls(&self) -> Option<&NodeTls> {

@@ -271,8 +271,8 @@ impl Driver {
     fn deliver_message(&mut self, message: InboundMessage) -> Result<(), CloseReason> {
         let mut path_info = PathInfo::default();
         path_info.is_multiplexed = message.is_multiplexed();
-        path_info.has_temporary_port = message.__has_temporary_port;
-        path_info.loaded_round_trip = message.__loaded_round_trip;
+        path_info.has_temporary_port = message.has_temporary_port;
+        path_info.loaded_round_trip = message.loaded_round_trip;
 
         let path = Path { remote: message.from.remote(), handle: message.from.token() };
         let origin = Origin { path, peer: message.peer.map(NodeId::new) };

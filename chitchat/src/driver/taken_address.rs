@@ -49,7 +49,7 @@ fn may_be_reused(addr: &SocketAddr, is_of_member: bool, shared: &Shared) -> bool
 
 /// A rejected certificate that names this cluster is a real fault, wherever it is presented.
 fn is_foreign(name: &str, shared: &Shared) -> bool {
-    shared.notary().is_some_and(|notary| notary.__is_foreign(name))
+    shared.notary().is_some_and(|notary| notary.is_foreign(name))
 }
 
 fn log(

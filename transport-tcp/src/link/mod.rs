@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use chitchat_transport::connections::__internal::{PartLink, WireInfo};
-use chitchat_transport::connections::{CloseCode, End, Wire};
+use chitchat_transport::connections::__internal::PartLink;
+use chitchat_transport::connections::{CloseCode, End, Wire, WireInfo};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -99,9 +99,10 @@ impl Wire for TcpWire {
         !self.writing.load(Ordering::Acquire)
     }
 
-    fn __info(&self) -> WireInfo {
-        let round_trip = *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner);
-        WireInfo { round_trip, ..WireInfo::default() }
+    fn info(&self) -> WireInfo {
+        let mut info = WireInfo::default();
+        info.round_trip = *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner);
+        info
     }
 
     fn close(&self, code: CloseCode, reason: &str) {

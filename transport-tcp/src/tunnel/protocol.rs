@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chitchat_tls::{NodeTls, escape_untrusted};
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::__internal::{Hooks, PartLink};
+use chitchat_transport::connections::__internal::PartLink;
 use chitchat_transport::connections::{ConnectError, End, Established, Hub, Link, Links, Protocol};
 use chitchat_transport::unwind::catch_panic;
 use tokio::sync::Semaphore;
@@ -39,10 +39,6 @@ pub(super) struct Tunnel {
 
 impl Protocol for Tunnel {
     const NAME: &'static str = "tunnel";
-    const __HOOKS: Hooks<Self> = Hooks {
-        uses_host_network: |tunnel| tunnel.routing == Routing::ByAddress,
-        ..Hooks::DEFAULT
-    };
     type Wire = TcpWire;
     /// The stream, and bytes that were read from it during the handshake.
     type Stream = (Stream<BoxedStream>, BytesMut);
@@ -72,6 +68,10 @@ impl Protocol for Tunnel {
         for (link, _) in links {
             ping_if_silent(&PartLink::new(link, &link.wire), now);
         }
+    }
+
+    fn uses_host_network(&self) -> bool {
+        self.routing == Routing::ByAddress
     }
 
     fn tls(&self) -> Option<&NodeTls> {

@@ -8,8 +8,8 @@
 use tokio::sync::Notify;
 
 use crate::UnreachableReason::Busy;
+use crate::connections::carrier::Carrier;
 use crate::connections::link::Since;
-use crate::connections::part::Carrier;
 use crate::connections::protocol::ConnectError;
 
 /// What a dial has received from the remote end so far.

@@ -21,16 +21,15 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connections::answer::Lane;
-use crate::connections::fallback;
+use crate::connections::carrier::Carrier;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
-use crate::connections::part::Carrier;
 use crate::connections::protocol::{ConnectError, Established, Protocol};
 use crate::connections::race::race;
 use crate::connections::table::NextDial;
 use crate::connections::tasks::log_panic;
-use crate::connections::temporary;
 use crate::connections::waiting::Recipient;
+use crate::connections::{fallback, temporary};
 use crate::{Report, UnreachableReason};
 
 pub(crate) use attempts::{Attempts, Owner};

@@ -15,10 +15,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::connections::allowance::SharedBucket;
+use crate::connections::carrier::Carrier;
 use crate::connections::code::CloseCode;
 use crate::connections::failover::Failover;
 use crate::connections::lock;
-use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
 use crate::connections::queue::SendQueue;
 use crate::connections::round_trip::RoundTrip;
@@ -138,7 +138,7 @@ impl<W: Wire> Link<W> {
     ) -> Self {
         let now = Instant::now();
         let LinkParts { token, queue, bucket, inbox } = parts;
-        let first_round_trip = Mutex::new(wire.__info().round_trip);
+        let first_round_trip = Mutex::new(wire.info().round_trip);
         Self {
             token,
             node,
@@ -221,7 +221,7 @@ impl<W: Wire> Link<W> {
         self.confirm();
         *lock(&self.received_at) = Instant::now();
 
-        if self.wire.__info().is_acknowledged {
+        if self.wire.info().is_acknowledged {
             self.unanswered.end();
             self.failover.note_answered();
         }
@@ -240,7 +240,7 @@ impl<W: Wire> Link<W> {
         self.round_trip.took(self.established.elapsed());
         // Until now, a listener's only sample may have included the handshake's signatures.
         if self.dialled.is_none() {
-            let latest = self.wire.__info().round_trip;
+            let latest = self.wire.info().round_trip;
             let mut first = lock(&self.first_round_trip);
             *first = latest.min(*first);
         }
@@ -268,8 +268,8 @@ impl<W: Wire> Link<W> {
     /// flight, the answer to an earlier one ends the wait for the latest.
     pub(crate) fn response_time(&self) -> Duration {
         let usual_wait = self.failover.monitor().usual_wait();
-        match self.wire.__info().carrier {
-            Carrier::Preferred => usual_wait.max(self.wire.__info().round_trip),
+        match self.wire.info().carrier {
+            Carrier::Preferred => usual_wait.max(self.wire.info().round_trip),
             // TCP's estimate is never updated, so one slow handshake would count for good.
             Carrier::Fallback => usual_wait,
         }
@@ -300,7 +300,7 @@ impl<W: Wire> Link<W> {
     /// the case in a protocol that does not report acknowledgements.
     pub(crate) fn is_unacknowledged(&self, now: Instant, limit: Duration) -> bool {
         let silence = self.unanswered.elapsed(now).unwrap_or_default();
-        silence >= limit + self.round_trip.get() && !self.wire.__info().is_acknowledged
+        silence >= limit + self.round_trip.get() && !self.wire.info().is_acknowledged
     }
 
     /// Restarts the timeouts of [`is_lost`](Self::is_lost).

@@ -7,67 +7,11 @@
 //! handle for it. In `auto`, that handle may belong to either part, and [`PartLink`] gives a part
 //! access to its own type.
 
-use std::net::SocketAddr;
-use std::ops::{Deref, Index, IndexMut};
+use std::ops::Deref;
 
+use crate::connections::carrier::Carrier;
 use crate::connections::link::Link;
-use crate::connections::protocol::{ConnectError, Established, Protocol};
-
-/// Which of a hub's two protocols a dial or a connection uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "not part of the API")]
-pub enum Carrier {
-    /// The one to use where it works. Most hubs have no other.
-    Preferred,
-    /// The one to use otherwise.
-    Fallback,
-}
-
-impl Carrier {
-    pub(crate) fn other(self) -> Self {
-        match self {
-            Self::Preferred => Self::Fallback,
-            Self::Fallback => Self::Preferred,
-        }
-    }
-}
-
-/// One value for each carrier.
-#[derive(Debug, Default)]
-pub(crate) struct ByCarrier<T> {
-    pub(crate) preferred: T,
-    pub(crate) fallback: T,
-}
-
-impl<T> Index<Carrier> for ByCarrier<T> {
-    type Output = T;
-
-    fn index(&self, carrier: Carrier) -> &T {
-        match carrier {
-            Carrier::Preferred => &self.preferred,
-            Carrier::Fallback => &self.fallback,
-        }
-    }
-}
-
-impl<T> IndexMut<Carrier> for ByCarrier<T> {
-    fn index_mut(&mut self, carrier: Carrier) -> &mut T {
-        match carrier {
-            Carrier::Preferred => &mut self.preferred,
-            Carrier::Fallback => &mut self.fallback,
-        }
-    }
-}
-
-/// What a hub asks a protocol with a fallback to log, in that protocol's terms.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum FallbackEvent<'a> {
-    /// A retry of the preferred carrier at this address has failed.
-    RetryFailed(SocketAddr, &'a ConnectError),
-    /// A peer stays on the fallback: its id, its address, and the total number of such peers.
-    Lasts(&'a str, SocketAddr, usize),
-}
+use crate::connections::protocol::{Established, Protocol};
 
 /// A protocol that is `Part` itself, or combines `Part` with another.
 pub trait Includes<Part: Protocol>: Protocol {

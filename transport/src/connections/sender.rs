@@ -41,10 +41,10 @@ impl ConnectionSender {
             crate::connections::trust::start(&hub, tls);
         }
 
-        if let Some(seed) = (P::__HOOKS.jitter_seed)(&hub.protocol) {
+        if let Some(seed) = hub.protocol.jitter_seed() {
             hub.connections().backoffs.seed_jitter(seed);
         }
-        let uses_host_network = (P::__HOOKS.uses_host_network)(&hub.protocol);
+        let uses_host_network = hub.protocol.uses_host_network();
 
         hub.spawn_essential(janitor::run(Arc::clone(&hub)));
         Ok(Self { hub, notary, uses_host_network })

@@ -1,15 +1,14 @@
-//! What the built-in protocols report about a connection, beyond the public methods of
-//! [`Wire`](super::Wire).
+//! What a protocol measures about a connection.
 
 use std::time::Duration;
 
-use crate::connections::part::Carrier;
+use crate::connections::carrier::Carrier;
 
-/// The current state of a connection.
+/// The current state of a connection, as returned by [`Wire::info`](super::Wire::info).
 ///
-/// The default describes a protocol that reports nothing.
+/// Start from the default, which reports nothing, and set the fields that your protocol measures.
 #[derive(Debug, Clone, Copy)]
-#[allow(clippy::exhaustive_structs, reason = "not part of the API")]
+#[non_exhaustive]
 pub struct WireInfo {
     /// Whether the connection uses the preferred or the fallback protocol.
     pub carrier: Carrier,

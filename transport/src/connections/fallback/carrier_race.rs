@@ -27,9 +27,9 @@ use tokio::time::Instant;
 use crate::UnreachableReason::{Busy, HandshakeStalled, PortClosed, TimedOut};
 use crate::connections::ConnectError;
 use crate::connections::answer::Progress;
+use crate::connections::carrier::{ByCarrier, Carrier};
 use crate::connections::fallback::peers::LONGEST_HEAD_START;
 use crate::connections::fallback::refusals::{Refusal, Refusals};
-use crate::connections::part::{ByCarrier, Carrier};
 use crate::lag::timers::{LATE, TICK};
 
 /// The pause before a refused fallback is dialled again; it doubles each time. The preferred

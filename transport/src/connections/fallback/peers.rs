@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::connections::carrier::Carrier;
 use crate::connections::jitter::jittered;
 use crate::connections::link::Link;
-use crate::connections::part::Carrier;
 use crate::connections::protocol::Wire;
 use crate::connections::race::ATTEMPT_DELAY;
 
@@ -94,7 +94,7 @@ impl Peers {
             return;
         }
 
-        let carrier = link.wire.__info().carrier;
+        let carrier = link.wire.info().carrier;
         let peer = self.entry(link.node_id(), Duration::ZERO, now);
         if peer.carrier != carrier {
             peer.carrier = carrier;

@@ -10,13 +10,12 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connections::answer::Lane;
+use crate::connections::carrier::{ByCarrier, Carrier};
 use crate::connections::dial::{Owner, attempt};
 use crate::connections::fallback::carrier_race::{
     Action, BusyHistory, CarrierRace, Event, Purpose,
 };
 use crate::connections::fallback::refusals::Refusal;
-use crate::connections::hooks::FallbackHooks;
-use crate::connections::part::{ByCarrier, Carrier};
 use crate::connections::tasks::if_any;
 use crate::connections::{ConnectError, Established, Hub, Link, Protocol, Wire as _, lock};
 
@@ -55,11 +54,7 @@ impl<P: Protocol> RaceTask<P> {
     }
 
     /// Races the preferred carrier's `dial` against the fallback, and cancels the loser.
-    pub(super) async fn run(
-        self,
-        dial: impl Future<Output = Dialled<P>> + Unpin,
-        hooks: FallbackHooks<P>,
-    ) -> Dialled<P> {
+    pub(super) async fn run(self, dial: impl Future<Output = Dialled<P>> + Unpin) -> Dialled<P> {
         let mut race = CarrierRace::new(self.purpose(), self.begun);
         let mut preferred = Some(Box::pin(self.attempt(Carrier::Preferred, dial)));
         let mut fallback = None;
@@ -93,7 +88,7 @@ impl<P: Protocol> RaceTask<P> {
             for action in race.handle(event, self.busy_history(), Instant::now()) {
                 tracing::trace!(addr = %self.addr, ?action, "{}: carrier race", P::NAME);
                 match action {
-                    Action::DialFallback => fallback = Some(Box::pin(self.dial_fallback(&hooks))),
+                    Action::DialFallback => fallback = Some(Box::pin(self.dial_fallback())),
                     Action::Report(refusal) => self.report(refusal),
                     Action::Fail(error) => return Err(error),
                 }
@@ -116,9 +111,9 @@ impl<P: Protocol> RaceTask<P> {
         }
     }
 
-    async fn dial_fallback(&self, hooks: &FallbackHooks<P>) -> Dialled<P> {
+    async fn dial_fallback(&self) -> Dialled<P> {
         let expected = self.owner.node_id().cloned();
-        let dial = (hooks.dial)(Arc::clone(&self.hub), self.addr, expected);
+        let dial = Box::pin(P::dial_fallback(Arc::clone(&self.hub), self.addr, expected));
         self.attempt(Carrier::Fallback, dial).await
     }
 
@@ -130,7 +125,7 @@ impl<P: Protocol> RaceTask<P> {
     ) -> Dialled<P> {
         let lane = &self.lanes[carrier];
         let owner = Owner::Lane(Arc::clone(lane));
-        let is_connected = self.silent.iter().any(|link| link.wire.__info().carrier == carrier);
+        let is_connected = self.silent.iter().any(|link| link.wire.info().carrier == carrier);
         let dialled = if is_connected {
             // This carrier is not dialled again. It only collects refusals until it times out.
             attempt(&self.hub, self.addr, owner, pending()).await

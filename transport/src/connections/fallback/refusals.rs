@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::connections::answer::Progress;
-use crate::connections::part::{ByCarrier, Carrier};
+use crate::connections::carrier::{ByCarrier, Carrier};
 use crate::connections::race::ATTEMPT_DELAY;
 
 /// A refusal that the other carrier has not contradicted.

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::connections::hooks::{FallbackHooks, Hooks};
 use crate::connections::schedules::port::Port;
 use crate::connections::wire_info::WireInfo;
 use crate::connections::{
-    ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, connect, janitor,
+    ByCarrier, ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, connect,
+    janitor,
 };
 use crate::{Destination, Inbound, Inbox, TransportReceiver as _};
 
@@ -46,7 +46,7 @@ impl Wire for Carrier {
         addr()
     }
 
-    fn __info(&self) -> WireInfo {
+    fn info(&self) -> WireInfo {
         WireInfo { carrier: *self, ..WireInfo::default() }
     }
 
@@ -73,21 +73,21 @@ async fn dial(hub: &Hub<Scripted>, to: SocketAddr, carrier: Carrier) -> Dialled 
 
 impl Protocol for Scripted {
     const NAME: &'static str = "scripted";
-    const __HOOKS: Hooks<Self> = Hooks {
-        fallback: Some(FallbackHooks {
-            carrier_names: [Self::NAME; 2],
-            dial: |hub, to, _| Box::pin(async move { dial(&hub, to, Fallback).await }),
-            log: |scripted, event| {
-                *lock(&scripted.has_warned) |= matches!(event, FallbackEvent::Lasts(..));
-            },
-        }),
-        ..Hooks::DEFAULT
-    };
+    const CARRIER_NAMES: Option<ByCarrier<&'static str>> =
+        Some(ByCarrier { preferred: Self::NAME, fallback: Self::NAME });
     type Wire = Carrier;
     type Stream = ();
 
     async fn dial(hub: Arc<Hub<Self>>, to: SocketAddr, _: Option<Arc<str>>) -> Dialled {
         dial(&hub, to, Preferred).await
+    }
+
+    async fn dial_fallback(hub: Arc<Hub<Self>>, to: SocketAddr, _: Option<Arc<str>>) -> Dialled {
+        dial(&hub, to, Fallback).await
+    }
+
+    fn log_fallback(&self, event: FallbackEvent<'_>) {
+        *lock(&self.has_warned) |= matches!(event, FallbackEvent::Lasts { .. });
     }
 
     /// The peer echoes each message.

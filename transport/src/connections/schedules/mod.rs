@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use chitchat_test_support::size::seeds_to_run;
 
-use crate::connections::__internal::Carrier;
+use crate::connections::Carrier;
 use checks::{Check, Defect, Violation};
 use cluster::Cluster;
 use port::Port;

@@ -13,7 +13,7 @@ use super::port::Port;
 use super::schedule::{Carriers, Schedule};
 use super::socket::Socket;
 use super::trace::Trace;
-use crate::connections::__internal::Carrier;
+use crate::connections::Carrier;
 
 pub(super) const NODE_IDS: [&str; 3] = ["n0", "n1", "n2"];
 /// Each node has an IPv4 and an IPv6 address.

@@ -8,8 +8,7 @@ use tokio::time::sleep;
 
 use super::SECOND;
 use crate::UnreachableReason;
-use crate::connections::__internal::Carrier;
-use crate::connections::{ConnectError, Hub, Protocol};
+use crate::connections::{Carrier, ConnectError, Hub, Protocol};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Port {

@@ -16,10 +16,9 @@ use super::checks::Defect;
 use super::network::{Endpoint, NODE_IDS, Network, Path};
 use super::port::Port;
 use super::socket::{Frame, Socket};
-use crate::connections::__internal::{Carrier, FallbackHooks, Hooks, WireInfo};
 use crate::connections::{
-    CloseCode, ConnectError, End, Established, Hub, Link, Links, Protocol, RemoteNode, Verdict,
-    Wire,
+    ByCarrier, Carrier, CloseCode, ConnectError, End, Established, FallbackEvent, Hub, Link, Links,
+    Protocol, RemoteNode, Verdict, Wire, WireInfo,
 };
 
 #[derive(Debug)]
@@ -30,16 +29,6 @@ pub(super) struct Scripted<const HAS_FALLBACK: bool> {
 }
 
 impl<const F: bool> Scripted<F> {
-    const FALLBACK: FallbackHooks<Self> = FallbackHooks {
-        carrier_names: [Self::NAME; 2],
-        dial: |hub, addr, _| {
-            Box::pin(async move { dial(&hub, hub.protocol.path(addr, Carrier::Fallback)).await })
-        },
-        log: |scripted, event| {
-            scripted.network.record(format!("n{}: logs {event:?}", scripted.node));
-        },
-    };
-
     fn path(&self, addr: SocketAddr, carrier: Carrier) -> Path {
         Path { from: self.node, to: Endpoint::at(addr), carrier, has_temporary_port: false }
     }
@@ -59,7 +48,7 @@ impl Wire for ScriptedWire {
         self.path.to.addr()
     }
 
-    fn __info(&self) -> WireInfo {
+    fn info(&self) -> WireInfo {
         let carrier = self.path.carrier;
         WireInfo {
             carrier,
@@ -81,8 +70,8 @@ type Dialled<const F: bool> = Result<Established<Scripted<F>>, ConnectError>;
 
 impl<const F: bool> Protocol for Scripted<F> {
     const NAME: &'static str = "scripted";
-    const __HOOKS: Hooks<Self> =
-        Hooks { fallback: if F { Some(Self::FALLBACK) } else { None }, ..Hooks::DEFAULT };
+    const CARRIER_NAMES: Option<ByCarrier<&'static str>> =
+        if F { Some(ByCarrier { preferred: Self::NAME, fallback: Self::NAME }) } else { None };
     type Wire = ScriptedWire;
     type Stream = Socket;
 
@@ -98,6 +87,18 @@ impl<const F: bool> Protocol for Scripted<F> {
     async fn dial_afresh(hub: Arc<Hub<Self>>, addr: SocketAddr) -> Dialled<F> {
         let path = hub.protocol.path(addr, Carrier::Preferred);
         dial(&hub, Path { has_temporary_port: true, ..path }).await
+    }
+
+    async fn dial_fallback(
+        hub: Arc<Hub<Self>>,
+        addr: SocketAddr,
+        _: Option<Arc<str>>,
+    ) -> Dialled<F> {
+        dial(&hub, hub.protocol.path(addr, Carrier::Fallback)).await
+    }
+
+    fn log_fallback(&self, event: FallbackEvent<'_>) {
+        self.network.record(format!("n{}: logs {event:?}", self.node));
     }
 
     async fn carry(

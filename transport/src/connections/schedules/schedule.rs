@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use super::SECOND;
 use super::network::{Endpoint, FAMILIES, Path};
 use super::port::Port;
-use crate::connections::__internal::Carrier;
+use crate::connections::Carrier;
 
 const STEPS: usize = 30;
 

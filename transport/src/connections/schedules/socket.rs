@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::SECOND;
 use super::network::{Network, Path};
 use super::port::Port;
-use crate::connections::__internal::Carrier;
+use crate::connections::Carrier;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Frame {
