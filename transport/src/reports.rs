@@ -61,9 +61,8 @@ fn subject(report: &Report) -> Option<(Kind, SocketAddr)> {
         }
         Report::Unreachable { addr, .. } => Some((Kind::Unreachable, *addr)),
         Report::RejectedByPeer { addr, .. } => Some((Kind::RejectedByPeer, *addr)),
-        Report::IdentityRejected { addr, expected: Some(_), .. } => {
-            Some((Kind::RejectedPeer, *addr))
-        }
+        Report::IdentityRejected { addr, expected: Some(_), .. }
+        | Report::AnotherNode { addr, .. } => Some((Kind::RejectedPeer, *addr)),
         Report::IdentityRejected { addr, expected: None, .. } => {
             Some((Kind::RejectedClient, client(addr)))
         }

@@ -1,8 +1,8 @@
 //! Handles a different node answering at the address of a member or of a remembered peer.
 //!
 //! This is routine where addresses are reused, as with Kubernetes pods, and the new node may belong
-//! to any cluster. The transport reports a rejected identity, but no certificate is at fault, so no
-//! alert about certificates should fire.
+//! to any cluster. The transport rejects that node, but no certificate is at fault, so no alert
+//! about certificates should fire.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,27 +17,24 @@ use crate::shared::Shared;
 /// Converts a report about an address that another node has taken over to [`Report::Unreachable`],
 /// and logs it if the address was a member's. Returns other reports unchanged.
 pub(crate) fn reclassify(report: Report, shared: &Shared, limiter: &mut LogLimiter) -> Report {
-    let Report::IdentityRejected { addr, expected, presented, reason } = &report else {
-        return report;
-    };
-
-    let reason = match presented {
-        _ if expected.is_some() && report.is_another_node() => {
-            UnreachableReason::Other(Arc::clone(reason))
+    match report {
+        Report::AnotherNode { addr, expected, presented, reason } => {
+            log(&expected, &addr, presented.as_deref(), shared, limiter);
+            let reason = UnreachableReason::Other(reason);
+            Report::Unreachable { node_id: Some(expected), addr, reason }
         }
         // The transport's reason advises sharing credentials, which would merge both clusters.
-        Some(name)
-            if may_be_reused(addr, expected.is_some(), shared) && is_foreign(name, shared) =>
+        Report::IdentityRejected { addr, expected, presented: Some(name), .. }
+            if may_be_reused(&addr, expected.is_some(), shared) && is_foreign(&name, shared) =>
         {
-            UnreachableReason::ForeignCluster(Arc::clone(name))
+            if let Some(member) = &expected {
+                log(member, &addr, Some(&name), shared, limiter);
+            }
+            let reason = UnreachableReason::ForeignCluster(name);
+            Report::Unreachable { node_id: expected, addr, reason }
         }
-        _ => return report,
-    };
-
-    if let Some(member) = expected {
-        log(member, addr, presented.as_deref(), shared, limiter);
+        report => report,
     }
-    Report::Unreachable { node_id: expected.clone(), addr: *addr, reason }
 }
 
 /// Returns whether this node has the address only from a member or a remembered peer. Another

@@ -500,9 +500,9 @@ async fn another_node_than_the_one_that_was_looked_for_gets_nothing() {
     let (mut a, mut b) = (End::open("a").await, End::open("b").await);
     a.send(&b.to("c"), b"for c only");
     match a.report().await {
-        Report::IdentityRejected { addr, expected, presented, .. } => {
+        Report::AnotherNode { addr, expected, presented, .. } => {
             assert_eq!(addr, b.addr());
-            assert_eq!((expected.as_deref(), presented.as_deref()), (Some("c"), Some("b")));
+            assert_eq!((&*expected, presented.as_deref()), ("c", Some("b")));
         }
         other => panic!("{other:?}"),
     }

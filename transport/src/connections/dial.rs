@@ -206,7 +206,12 @@ fn record_failure<P: Protocol>(
     let another_node = |presented, detail: &dyn Display| {
         hub.connections().backoffs.taken(addr, expected, Instant::now());
         sink.counters.identity_rejected("wrong_node");
-        sink.tell(Report::another_node(addr, expected.cloned(), presented, detail));
+
+        let reason = format!("another node is there; {detail}").into();
+        sink.tell(match expected.cloned() {
+            Some(expected) => Report::AnotherNode { addr, expected, presented, reason },
+            None => Report::IdentityRejected { addr, expected: None, presented, reason },
+        });
     };
 
     match error {

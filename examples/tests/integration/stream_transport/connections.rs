@@ -104,7 +104,7 @@ async fn another_node_at_the_address_gets_no_message() {
     let (mut alice, carol) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "carol").await);
     alice.greet("bob", &carol);
     let report = alice.report().await;
-    assert!(matches!(report, Report::IdentityRejected { presented: Some(_), .. }), "{report:?}");
+    assert!(matches!(report, Report::AnotherNode { presented: Some(_), .. }), "{report:?}");
     assert_eq!(carol.sender.stats().messages_received, 0);
 }
 

@@ -98,9 +98,8 @@ async fn a_panic_in_the_connector_or_its_future_is_reported() {
 async fn a_stream_to_the_wrong_node_is_reported_with_both_names() {
     let report = dial_through(|connect| ready(connect())).await.report().await;
 
-    assert!(report.is_another_node(), "{report:?}");
-    let Report::IdentityRejected { expected, presented, .. } = report else { unreachable!() };
-    assert_eq!(expected.as_deref(), Some("faulty"));
+    let Report::AnotherNode { expected, presented, .. } = report else { panic!("{report:?}") };
+    assert_eq!(&*expected, "faulty");
     assert!(presented.unwrap().contains("healthy"));
 }
 
