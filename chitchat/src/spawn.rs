@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use chitchat_protocol::Node;
-use chitchat_transport::unwind::catch_panic;
+use chitchat_transport::__internal::catch_panic;
 use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
 use tracing::Instrument as _;

@@ -1,6 +1,6 @@
 //! Names in certificates.
 
-use chitchat_tls::fuzzing::{claimed_san, named_node, uri_sans};
+use chitchat_tls::__internal::{claimed_san, named_node, uri_sans};
 use chitchat_tls::{SanError, SanNames, SanTemplate};
 
 /// Templates in use.

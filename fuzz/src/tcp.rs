@@ -1,7 +1,7 @@
 //! Parses the bytes of a TCP connection as frames.
 
 use bytes::BytesMut;
-use chitchat_transport_tcp::fuzzing::{
+use chitchat_transport_tcp::__internal::{
     Frame, Frames, read_preface, write_message, write_other, write_preface,
 };
 

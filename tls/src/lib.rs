@@ -118,8 +118,7 @@ mod dev_ca;
 mod error;
 mod escape;
 #[cfg(feature = "__fuzzing")]
-#[doc(hidden)]
-pub mod fuzzing;
+mod fuzzing;
 mod name;
 mod node;
 mod notary;
@@ -132,6 +131,14 @@ mod secret;
 mod settings;
 mod time_text;
 mod verify;
+
+/// For the other crates of this workspace. Not part of the API.
+#[doc(hidden)]
+pub mod __internal {
+    #[cfg(feature = "__fuzzing")]
+    pub use crate::fuzzing::{claimed_san, named_node, uri_sans};
+    pub use crate::read::read_certificates;
+}
 
 pub use builder::TlsConfigBuilder;
 pub use config::TlsConfig;
@@ -146,7 +153,6 @@ pub use escape::escape_untrusted;
 pub use name::san::{DEFAULT_SAN_TEMPLATE, SanNames, SanTemplate, TemplateError, node_san};
 pub use name::segment::{MAX_ID_LEN, SanError};
 pub use node::{CredentialsEvent, NodeTls};
-pub use read::read_certificates;
 pub use reload::material::TlsMaterial;
 pub use secret::generate_secret;
 pub use verify::identity::{IdentityError, PeerIdentity, PeerRole};

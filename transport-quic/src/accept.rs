@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use chitchat_tls::PeerRole;
-use chitchat_transport::connections::__internal::Includes;
-use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot, Verdict};
+use chitchat_transport::__internal::{Includes, RejectionSlot};
+use chitchat_transport::connections::{ConnectError, Established, Hub, Verdict};
 use chitchat_transport::{UnreachableReason, canonical};
 use quinn::{ConnectionId, Incoming, ServerConfig, Side};
 

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use chitchat_transport::Lag;
+use chitchat_transport::__internal::Lag;
 use quinn::ConnectionId;
 use tokio::time::Instant;
 

@@ -1,7 +1,8 @@
 //! The settings of the QUIC transport.
 
+use chitchat_transport::__internal::check_settings;
+use chitchat_transport::SettingError;
 use chitchat_transport::connections::ConnectionConfig;
-use chitchat_transport::{SettingError, check_settings};
 
 /// Settings of a [`QuicTransport`](crate::QuicTransport) or an `AutoTransport`.
 ///

@@ -1,8 +1,9 @@
 //! Translates quinn's errors into those of `chitchat_transport::connections`.
 
 use chitchat_tls::IdentityError;
+use chitchat_transport::__internal::{RejectionSlot, alert_in_words};
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::{ConnectError, End, RejectionSlot, alert_in_words};
+use chitchat_transport::connections::{ConnectError, End};
 use quinn::{ConnectionError, Side, TransportErrorCode};
 
 use crate::code::from_varint;

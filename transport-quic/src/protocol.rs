@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use chitchat_tls::{NodeTls, PeerRole};
+use chitchat_transport::__internal::Includes;
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::__internal::Includes;
 use chitchat_transport::connections::{
     CloseCode, ConnectError, End, Established, Hub, Link, Links, OpenSockets, Proof, Protocol,
     RemoteNode,

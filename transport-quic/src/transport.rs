@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chitchat_tls::TlsConfig;
-use chitchat_transport::connections::__internal::Includes;
+use chitchat_transport::__internal::Includes;
 use chitchat_transport::connections::{ConnectionSender, Hub};
 use chitchat_transport::{Inbox, OpenError, OpenOptions, SettingError, Transport};
 use quinn::Endpoint;
@@ -53,15 +53,14 @@ impl QuicTransport {
         config.validate()?;
         Ok(Self { identity, config, network: None })
     }
+}
 
-    /// Takes all sockets from `network` instead of the operating system, which makes connection ids
-    /// predictable. Only for this repository's tests; not part of the API.
-    #[cfg(feature = "__test-hooks")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn __on_network(self, network: Arc<dyn VirtualNetwork>) -> Self {
-        Self { network: Some(network), ..self }
-    }
+/// Makes `transport` take all sockets from `network` instead of the operating system. Its connection
+/// ids are then predictable.
+#[cfg(feature = "__test-hooks")]
+#[must_use]
+pub fn on_network(transport: QuicTransport, network: Arc<dyn VirtualNetwork>) -> QuicTransport {
+    QuicTransport { network: Some(network), ..transport }
 }
 
 fn config_error(error: impl std::error::Error + Send + Sync + 'static) -> OpenError {

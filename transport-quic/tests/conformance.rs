@@ -4,7 +4,8 @@ use std::any::Any;
 use std::net::{SocketAddr, UdpSocket};
 
 use chitchat_tls::{ClusterCa, TlsConfig};
-use chitchat_transport::conformance::{ConformanceFactory, host, inject_datagram};
+use chitchat_transport::__internal::host;
+use chitchat_transport::conformance::{ConformanceFactory, inject_datagram};
 use chitchat_transport::{AddressFamily, Transport};
 use chitchat_transport_quic::QuicTransport;
 use socket2::{Domain, Socket, Type};

@@ -9,9 +9,11 @@ use std::sync::Arc;
 #[cfg(feature = "tls")]
 use chitchat_tls::{IdentityError, NodeTls, PeerRole};
 #[cfg(feature = "tls")]
+use chitchat_transport::__internal::{RejectionSlot, alert_in_words};
+#[cfg(feature = "tls")]
 use chitchat_transport::UnreachableReason;
 #[cfg(feature = "tls")]
-use chitchat_transport::connections::{CloseCode, Proof, RejectionSlot, alert_in_words};
+use chitchat_transport::connections::{CloseCode, Proof};
 use chitchat_transport::connections::{ConnectError, RemoteNode};
 #[cfg(feature = "tls")]
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};

@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use chitchat_transport::{SettingError, check_settings};
+use chitchat_transport::__internal::check_settings;
+use chitchat_transport::SettingError;
 
 /// The maximum payload of a UDP datagram over IPv4: 65,535 minus 20 bytes for the IP header and 8
 /// for the UDP header. IPv6 would allow 20 bytes more, but one limit for both families is simpler.

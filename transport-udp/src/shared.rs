@@ -4,11 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use chitchat_transport::__internal::{FailureLog, InboxGauge, catch_panic};
 use chitchat_transport::errno::{Class, Failure};
-use chitchat_transport::unwind::catch_panic;
-use chitchat_transport::{
-    Destination, FailureLog, InboxGauge, SendError, TransportCounters, TransportStats,
-};
+use chitchat_transport::{Destination, SendError, TransportCounters, TransportStats};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::Instrument as _;

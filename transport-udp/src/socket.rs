@@ -3,8 +3,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-pub(crate) use chitchat_transport::error_queue::LateError;
-use chitchat_transport::{canonical, error_queue};
+use chitchat_transport::__internal::error_queue;
+pub(crate) use chitchat_transport::__internal::error_queue::LateError;
+use chitchat_transport::canonical;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_transport::__internal::InboxGauge;
 use chitchat_transport::{
     Destination, Inbox, InboxLimits, OpenError, OpenOptions, SendError, SettingError, Transport,
     TransportSender, TransportStats, inbox,
@@ -73,7 +74,7 @@ impl PlainUdpTransport {
             bytes: self.config.receive_queue_bytes,
         });
         let locals = sockets.iter().map(|(_, local)| *local).collect();
-        let shared = Arc::new(Shared::new(self.config, locals, inbox_sender.gauge()));
+        let shared = Arc::new(Shared::new(self.config, locals, InboxGauge::of(&inbox_sender)));
 
         let opener = Arc::new(opener);
         for (index, (socket, local)) in sockets.into_iter().enumerate() {

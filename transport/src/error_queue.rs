@@ -1,4 +1,4 @@
-//! ICMP errors of a socket, for the built-in transports. Not a stable interface.
+//! ICMP errors of a socket, for the built-in transports.
 //!
 //! On Linux, a socket's error queue identifies the address that each ICMP error concerns. Without
 //! it, an unconnected socket cannot detect that a peer's port is closed. With it, each error also

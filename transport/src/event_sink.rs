@@ -56,7 +56,7 @@ impl EventSink {
             counters: TransportCounters::default(),
             reports: Reports::default(),
             log: Mutex::default(),
-            gauge: inbox.gauge(),
+            gauge: InboxGauge::of(&inbox),
             inbox: Mutex::new(Some(inbox)),
         }
     }
@@ -74,15 +74,15 @@ impl EventSink {
     /// Returns a peer's share of the receive queue, or `None` if the transport is closed.
     ///
     /// All connections of the peer use the same share.
-    #[must_use]
-    pub fn share_of_inbox(&self, peer: &Arc<str>) -> Option<InboxShare> {
+    pub(crate) fn share_of_inbox(&self, peer: &Arc<str>) -> Option<InboxShare> {
         self.inbox().as_ref().map(|inbox| inbox.share(peer))
     }
 
     /// Delivers a message through its connection's share of the queue.
     ///
     /// If that is full, the message is dropped and counted.
-    pub fn deliver_by(&self, share: &InboxShare, message: InboundMessage) {
+    #[cfg(feature = "connections")]
+    pub(crate) fn deliver_by(&self, share: &InboxShare, message: InboundMessage) {
         let len = message.bytes.len();
         self.counters.arrived(len, share.push(Inbound::Message(message)));
     }

@@ -149,12 +149,6 @@ impl InboxSender {
         permit.send(());
         Ok(())
     }
-
-    /// Returns a gauge for the length of the queue, which does not keep it open.
-    #[must_use]
-    pub fn gauge(&self) -> InboxGauge {
-        InboxGauge { fair_queue: Arc::clone(&self.fair_queue) }
-    }
 }
 
 impl FairQueue {
@@ -233,6 +227,12 @@ pub struct InboxGauge {
 }
 
 impl InboxGauge {
+    /// Creates a gauge for the queue of `sender`, which does not keep it open.
+    #[must_use]
+    pub fn of(sender: &InboxSender) -> Self {
+        Self { fair_queue: Arc::clone(&sender.fair_queue) }
+    }
+
     /// Returns the size of the queue in bytes, including 64 for each entry.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
@@ -306,7 +306,7 @@ mod tests {
         assert_eq!(sender.push(message(0)), Err(InboxFull), "the overhead counts");
         assert!(soon("a message", inbox.recv()).await.is_some());
         while inbox.try_recv().is_some() {}
-        assert_eq!(sender.gauge().queued_bytes(), 0);
+        assert_eq!(InboxGauge::of(&sender).queued_bytes(), 0);
         assert_eq!(sender.push(message(0)), Ok(()));
         assert_eq!(sender.push(message(0)), Ok(()));
         assert_eq!(sender.push(message(0)), Err(InboxFull), "too many entries");
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(taken, 10, "a quarter of the entries");
         assert_eq!(other.push(message(0)), Ok(()));
         while inbox.try_recv().is_some() {}
-        assert_eq!(sender.gauge().queued_bytes(), 0);
+        assert_eq!(InboxGauge::of(&sender).queued_bytes(), 0);
     }
 
     #[tokio::test]
@@ -391,9 +391,9 @@ mod tests {
                 assert!(inbox.try_recv().is_some());
                 tokio::time::advance(OVERLOAD / 10).await;
             }
-            assert_eq!(sender.gauge().is_overloaded(), is_overloaded, "{peers} peers");
+            assert_eq!(InboxGauge::of(&sender).is_overloaded(), is_overloaded, "{peers} peers");
             while inbox.try_recv().is_some() {}
-            assert!(!sender.gauge().is_overloaded());
+            assert!(!InboxGauge::of(&sender).is_overloaded());
         }
     }
 }

@@ -59,6 +59,8 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[doc(hidden)]
+pub mod __internal;
 mod addr;
 #[cfg(feature = "conformance")]
 pub mod conformance;
@@ -70,8 +72,7 @@ mod destination;
 pub mod errno;
 mod error;
 #[cfg(feature = "__error-queue")]
-#[doc(hidden)]
-pub mod error_queue;
+mod error_queue;
 mod event_sink;
 mod failure_log;
 mod inbound;
@@ -85,8 +86,7 @@ mod small_mtu;
 mod stats;
 mod sync;
 mod unix_seconds;
-#[doc(hidden)]
-pub mod unwind;
+mod unwind;
 
 pub use addr::{AddressFamily, canonical};
 pub use chitchat_notary::Notary;
@@ -95,11 +95,8 @@ pub use counters::{Counter, TransportCounters};
 pub use destination::{Destination, ReplyPath};
 pub use error::{OpenError, SendError};
 pub use event_sink::EventSink;
-pub use failure_log::FailureLog;
 pub use inbound::{CredentialsReport, Inbound, InboundMessage, Report, UnreachableReason};
-pub use inbox::{Inbox, InboxFull, InboxGauge, InboxLimits, InboxSender, InboxShare, inbox};
-pub use lag::Lag;
-pub use reports::Reports;
-pub use settings::{SettingError, check_settings, setting_millis};
+pub use inbox::{Inbox, InboxFull, InboxLimits, InboxSender, InboxShare, inbox};
+pub use settings::SettingError;
 pub use small_mtu::SmallMtu;
 pub use stats::TransportStats;

@@ -45,7 +45,7 @@ const KINDS: usize = 6;
 /// limited separately, so clients, who may have any number of addresses, cannot suppress reports
 /// about the peers that this node dials.
 #[derive(Debug, Default)]
-pub struct Reports {
+pub(crate) struct Reports {
     /// For each kind, when an address was last reported.
     told: Mutex<[HashMap<SocketAddr, Instant>; KINDS]>,
 }
@@ -78,7 +78,12 @@ impl Reports {
     /// Delivers a report, and returns whether it was queued.
     ///
     /// It is suppressed and counted if it repeats a recent one, or if the queue is full.
-    pub fn tell(&self, report: Report, inbox: &InboxSender, counters: &TransportCounters) -> bool {
+    pub(crate) fn tell(
+        &self,
+        report: Report,
+        inbox: &InboxSender,
+        counters: &TransportCounters,
+    ) -> bool {
         self.tell_about(subject(&report), report, inbox, counters)
     }
 

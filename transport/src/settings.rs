@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 /// A setting of a transport is out of range.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +28,7 @@ impl fmt::Debug for SettingError {
 /// Checks settings in order. Each is given as its name, its value, and the allowed range.
 ///
 /// ```
-/// use chitchat_transport::check_settings;
+/// use chitchat_transport::__internal::check_settings;
 ///
 /// let error = check_settings([("queue_bytes", 10, 64..=1_024)]).unwrap_err();
 /// assert_eq!(error.to_string(), "queue_bytes is 10; set it to between 64 and 1024");
@@ -51,7 +50,7 @@ pub fn check_settings(
 }
 
 /// Converts a duration to milliseconds, for use with [`check_settings`].
-#[must_use]
-pub fn setting_millis(duration: Duration) -> usize {
+#[cfg(feature = "connections")]
+pub(crate) fn setting_millis(duration: std::time::Duration) -> usize {
     usize::try_from(duration.as_millis()).unwrap_or(usize::MAX)
 }

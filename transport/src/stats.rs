@@ -79,17 +79,3 @@ pub struct TransportStats {
     /// This is used in advice to operators.
     pub ip_protocol: Option<Cow<'static, str>>,
 }
-
-impl TransportStats {
-    /// Returns the number of messages lost to a full queue, in either direction.
-    #[must_use]
-    pub fn lost_to_full_queues(&self) -> u64 {
-        self.rejected_queue_full + self.dropped_receive_queue_full
-    }
-
-    /// Returns the total number of recoverable errors.
-    #[must_use]
-    pub fn failures_total(&self) -> u64 {
-        self.failures.values().sum()
-    }
-}

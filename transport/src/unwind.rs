@@ -1,4 +1,4 @@
-//! Turns the panic of a task into an error. For the crates of this workspace.
+//! Turns the panic of a task into an error.
 
 use std::any::Any;
 use std::future::poll_fn;

@@ -95,7 +95,7 @@ pub(crate) fn lifetime(file: &Path) -> Option<Duration> {
 
 /// Returns at least one certificate.
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    chitchat::tls::read_certificates(file).map_err(Failure::usage)
+    chitchat::tls::__internal::read_certificates(file).map_err(Failure::usage)
 }
 
 fn report(

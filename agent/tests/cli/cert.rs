@@ -131,7 +131,7 @@ fn hosts_are_added_to_a_certificate_and_a_bad_one_writes_nothing() {
     };
     issue(&["--host", "web.example.org,::1", "--host", "localhost", "web"]).success();
     assert_eq!(show(folder.path(), &["web/cert.pem", "--json"]).json()["node_id"], "web");
-    let chain = chitchat::tls::read_certificates(folder.path().join("web/cert.pem"));
+    let chain = chitchat::tls::__internal::read_certificates(folder.path().join("web/cert.pem"));
     let der = String::from_utf8_lossy(&chain.expect("readable")[0]).into_owned();
     assert!(der.contains("web.example.org") && der.contains("localhost"));
 

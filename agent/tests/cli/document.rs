@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use chitchat_test_support::wait::{block_for, block_until};
-use chitchat_transport::conformance::host;
+use chitchat_transport::__internal::host;
 use serde_json::Value;
 
 use crate::process::{Ended, Running, chitchat, run};

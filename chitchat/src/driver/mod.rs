@@ -25,9 +25,9 @@ use chitchat_protocol::{
     Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, PathInfo,
     Target, Timestamp, Transmit,
 };
+use chitchat_transport::__internal::FailureLog;
 use chitchat_transport::{
-    CredentialsReport, Destination, FailureLog, Inbound, InboundMessage, ReplyPath, Report,
-    SendError,
+    CredentialsReport, Destination, Inbound, InboundMessage, ReplyPath, Report, SendError,
 };
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};

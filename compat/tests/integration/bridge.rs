@@ -7,7 +7,7 @@ use chitchat_compat::{Chitchat, ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
 use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::wait::soon;
-use chitchat_transport::conformance::host::{has_many_loopback_addresses, is_local};
+use chitchat_transport::__internal::host::{has_many_loopback_addresses, is_local};
 
 use crate::common::{config_of, eventually, start, until, value};
 

@@ -7,7 +7,7 @@ use chitchat_compat::native::Batch;
 use chitchat_compat::transport::{Bridge, ChannelTransport};
 use chitchat_compat::{ChitchatHandle, ChitchatId, DeletionStatus, NodeState, VersionedValue};
 use chitchat_original as original;
-use chitchat_transport::conformance::host::has_many_loopback_addresses;
+use chitchat_transport::__internal::host::has_many_loopback_addresses;
 
 use crate::bridge::free_addr;
 use crate::common::{INTERVAL, config_of, eventually, start, until};

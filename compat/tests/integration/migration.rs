@@ -8,7 +8,7 @@ use chitchat_compat::transport::Bridge;
 use chitchat_compat::{ChitchatHandle, spawn_chitchat};
 use chitchat_original as original;
 use chitchat_test_support::size::skips_in_quick_run;
-use chitchat_transport::conformance::host::has_many_loopback_addresses;
+use chitchat_transport::__internal::host::has_many_loopback_addresses;
 
 use crate::bridge::free_addr;
 use crate::common::{config_of, eventually, until};

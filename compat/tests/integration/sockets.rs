@@ -13,7 +13,7 @@ use chitchat_compat::transport::{
 use chitchat_compat::{
     ChitchatEnvelope, ChitchatMessage, Deserializable, Serializable, spawn_chitchat,
 };
-use chitchat_transport::conformance::host::has_many_loopback_addresses;
+use chitchat_transport::__internal::host::has_many_loopback_addresses;
 use rand::distr::Uniform;
 use tokio::time::{Instant, sleep};
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use chitchat::quic::__internal::on_network;
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{Inbox, OpenOptions, Transport as _};
@@ -80,9 +81,9 @@ impl Host {
 
     fn transport(&self, config: QuicConfig) -> QuicTransport {
         let identity = identity(self.network.state().next_seed());
-        QuicTransport::with_config(identity, config)
-            .expect("the settings are valid")
-            .__on_network(Arc::new(Access(Arc::clone(&self.network))))
+        let transport =
+            QuicTransport::with_config(identity, config).expect("the settings are valid");
+        on_network(transport, Arc::new(Access(Arc::clone(&self.network))))
     }
 
     /// Opens a QUIC transport without a node.

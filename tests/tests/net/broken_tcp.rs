@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chitchat::tls::ClusterCa;
-use chitchat::transport::conformance::host;
+use chitchat::transport::__internal::host;
 use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{
     Destination, Inbound, Inbox, OpenOptions, ReplyPath, Transport, TransportReceiver,

@@ -7,7 +7,7 @@ use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::tls::ClusterCa;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_test_support::clock::in_virtual_time;
-use chitchat_transport::conformance::host;
+use chitchat_transport::__internal::host;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connecting, Endpoint};
 use tokio::net::UdpSocket;

@@ -75,7 +75,7 @@ fn authenticated(node_id: &str) -> RemoteNode {
 /// Adds an incoming connection whose handshake has succeeded.
 fn accept(hub: &Arc<Hub<Idle>>, node: RemoteNode, from: SocketAddr) -> Arc<Link<IdleWire>> {
     let node_id = Arc::clone(node.node_id());
-    assert!(hub.admit(Established { node, dialled: None, wire: IdleWire(from), stream: () }, None));
+    assert!(hub.admit(Established { node, dialled: None, wire: IdleWire(from), stream: () }));
     Arc::clone(hub.connections().of_node(&node_id).unwrap())
 }
 

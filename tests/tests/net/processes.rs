@@ -8,7 +8,7 @@ use chitchat_test_support::cores::reserve_cpu;
 use chitchat_test_support::detector::detecting_phi;
 use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::size::quick_or_full;
-use chitchat_transport::conformance::host;
+use chitchat_transport::__internal::host;
 
 use crate::node_process::{Here, Process, Starter, until};
 

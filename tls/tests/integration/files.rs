@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
-use chitchat_tls::{
-    CaOptions, ClusterCa, PeerRole, TlsConfig, TlsConfigBuilder, read_certificates,
-};
+use chitchat_tls::__internal::read_certificates;
+use chitchat_tls::{CaOptions, ClusterCa, PeerRole, TlsConfig, TlsConfigBuilder};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use rustls::pki_types::pem::{PemObject as _, SectionKind};

@@ -29,7 +29,7 @@ fn verdict(node: &NodeTls, peer: &NodeTls) -> Result<(), &'static str> {
 /// These values are a format. If they change, nodes of different releases reject each other.
 #[test]
 fn the_derivation_never_changes() {
-    let certificate = chitchat_tls::read_certificates(concat!(
+    let certificate = chitchat_tls::__internal::read_certificates(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/golden/secret-node.pem"
     ));

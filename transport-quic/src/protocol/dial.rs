@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chitchat_tls::PeerRole;
+use chitchat_transport::__internal::{Backoffs, Includes, RejectionSlot};
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::__internal::Includes;
-use chitchat_transport::connections::{ConnectError, Established, Hub, RejectionSlot};
+use chitchat_transport::connections::{ConnectError, Established, Hub};
 use quinn::{Endpoint, Side};
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ pub(crate) async fn dial<P: Includes<Quic>>(
     let local = hub.local_for(addr).ok_or(NO_SOCKET)?;
     let endpoint = hub.protocol.part().endpoint(local).ok_or(NO_SOCKET)?;
 
-    let has_failed_before = hub.connections().backoffs.in_a_row(addr) > 0;
+    let has_failed_before = Backoffs::of(&hub.connections()).in_a_row(addr) > 0;
     // The probes use a socket of the operating system.
     let can_probe = hub.protocol.part().network.is_none();
     if has_failed_before && can_probe {
@@ -62,7 +62,7 @@ async fn connect<P: Includes<Quic>>(
     expected: Option<Arc<str>>,
 ) -> Result<Established<P>, ConnectError> {
     let quic = hub.protocol.part();
-    let was_busy = hub.connections().backoffs.was_busy(addr);
+    let was_busy = Backoffs::of(&hub.connections()).was_busy(addr);
     let is_slow = was_busy || quic.stalls.persist();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chitchat_transport::connections::__internal::Includes;
+use chitchat_transport::__internal::{Includes, error_queue};
+use chitchat_transport::SmallMtu;
 use chitchat_transport::connections::Hub;
-use chitchat_transport::{SmallMtu, error_queue};
 use quinn::udp::UdpSocketState;
 use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};

@@ -9,7 +9,8 @@ use chitchat_test_support::clock::pace;
 use chitchat_test_support::log::Log;
 use chitchat_test_support::wait::until;
 use chitchat_tls::ClusterCa;
-use chitchat_transport::connections::{CloseCode, Protocol as _, connect};
+use chitchat_transport::__internal::Backoffs;
+use chitchat_transport::connections::{CloseCode, Protocol as _};
 use chitchat_transport::errno::classify;
 use chitchat_transport::{
     Destination, Inbound, InboundMessage, ReplyPath, Report, TransportReceiver, TransportSender,
@@ -149,12 +150,12 @@ async fn a_peer_that_is_revoked_just_before_it_is_taken_in_is_cut_off() {
     let a = End::open_with(identity.clone(), "a").await;
     let b = End::open_with(of_b.tls_config().unwrap(), "b").await;
     let hub = &a.hub;
-    let established = connect(hub, vec![b.addr()], None).await.unwrap();
+    let established = Quic::dial(Arc::clone(hub), b.addr(), None).await.unwrap();
     let revoked = ca.revoke(&[&of_b]).unwrap().der().clone();
     identity.update(papers.material().with_crls(vec![revoked])).unwrap();
     // By now, all connections have been verified again.
     sleep(Duration::from_millis(600)).await;
-    hub.admit(established, None);
+    hub.admit(established);
     until("b is cut off", || a.sender.stats().identities_rejected.get("revoked") == Some(&1)).await;
 }
 
@@ -217,7 +218,7 @@ async fn a_peer_that_rejects_us_is_dialled_less_and_less_often() {
         a.sender.stats().failures.get("rejected by peer").is_some_and(|times| *times >= 4)
     })
     .await;
-    assert!(a.hub.connections().backoffs.in_a_row(b.addr()) >= 4);
+    assert!(Backoffs::of(&a.hub.connections()).in_a_row(b.addr()) >= 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -466,5 +467,5 @@ async fn a_node_that_is_shutting_down_does_not_claim_to_be_busy() {
     let _still_open = b.hub.protocol.close(CloseCode::ShuttingDown);
     a.send(&b.to("b"), b"hello");
     until("the dial fails", || a.sender.stats().dropped_sending == 1).await;
-    assert!(!a.hub.connections().backoffs.was_busy(b.addr()));
+    assert!(!Backoffs::of(&a.hub.connections()).was_busy(b.addr()));
 }

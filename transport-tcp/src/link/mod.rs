@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use chitchat_transport::connections::__internal::PartLink;
+use chitchat_transport::__internal::PartLink;
 use chitchat_transport::connections::{CloseCode, End, Wire, WireInfo};
 use tokio::sync::Notify;
 use tokio::time::Instant;

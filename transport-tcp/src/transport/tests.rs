@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use chitchat_test_support::clock::pace;
 use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::wait::{holds_within, until};
+use chitchat_transport::__internal::Backoffs;
 use chitchat_transport::connections::CloseCode;
 use chitchat_transport::{
     Destination, Inbound, InboundMessage, Report, TransportReceiver, TransportSender,
@@ -732,8 +733,8 @@ async fn a_client_that_rejects_us_delays_no_dial_to_another_node_at_its_address(
     {
         let connections = a.hub.connections();
         let mallory = "mallory".into();
-        assert!(connections.backoffs.not_before(b.addr(), Some(&mallory), now).is_some());
-        assert_eq!(connections.backoffs.not_before(b.addr(), Some(&"b".into()), now), None);
+        assert!(Backoffs::of(&connections).not_before(b.addr(), Some(&mallory), now).is_some());
+        assert_eq!(Backoffs::of(&connections).not_before(b.addr(), Some(&"b".into()), now), None);
     }
     a.send(&b.to("b"), b"hello");
     assert_eq!(b.message().await.bytes, "hello");

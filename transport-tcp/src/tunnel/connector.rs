@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use chitchat_transport::error_queue;
+use chitchat_transport::__internal::error_queue;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::TunnelError;

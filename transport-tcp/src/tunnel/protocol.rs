@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chitchat_tls::{NodeTls, escape_untrusted};
+use chitchat_transport::__internal::{PartLink, catch_panic};
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::__internal::PartLink;
 use chitchat_transport::connections::{ConnectError, End, Established, Hub, Link, Links, Protocol};
-use chitchat_transport::unwind::catch_panic;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

@@ -32,7 +32,7 @@ async fn many_failures_are_one_line_and_no_line_names_an_unknown_family() {
     faults.send.lock().unwrap().extend([Errno::PERM.raw_os_error(); 20]);
     flows(&node.0, &mut peer, "out").await;
 
-    assert!(node.0.stats().failures_total() > 20);
+    assert!(node.0.stats().failures.values().sum::<u64>() > 20);
     let all = log.take();
     let lines_at = |level| -> Vec<&String> {
         all.iter().filter(|(of, _)| *of == level).map(|(_, line)| line).collect()

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat_transport::conformance::host;
+use chitchat_transport::__internal::host;
 use chitchat_transport::{
     Destination, Inbound, Inbox, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
@@ -184,7 +184,7 @@ async fn survives(errno: i32, times: usize) {
     let would_block = Errno::AGAIN.raw_os_error();
     let expected = if errno == would_block { 0 } else { 2 * times as u64 };
     let stats = node.0.stats();
-    assert!(stats.failures_total() >= expected, "errno {errno}: {stats:?}");
+    assert!(stats.failures.values().sum::<u64>() >= expected, "errno {errno}: {stats:?}");
 }
 
 /// In chitchat 0.13, a single `ENOBUFS` ended the loop for good.

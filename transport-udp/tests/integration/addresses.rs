@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat_transport::conformance::host;
+use chitchat_transport::__internal::host;
 use chitchat_transport::{
     Destination, Inbound, InboundMessage, Inbox, OpenError, OpenOptions, Report, SendError,
     Transport, TransportReceiver, TransportSender,
@@ -78,7 +78,11 @@ async fn a_node_with_both_families_talks_to_nodes_with_one() {
         let question = both.gets(&one, &to_both, content).await;
         assert_eq!(question.from.remote(), one.sender.local_addrs()[0]);
         one.gets(&both, &Destination::reply(question.from), "the answer").await;
-        assert_eq!(one.sender.stats().failures_total(), 0, "no unusable family was tried");
+        assert_eq!(
+            one.sender.stats().failures.values().sum::<u64>(),
+            0,
+            "no unusable family was tried"
+        );
     }
 }
 
@@ -90,7 +94,7 @@ async fn an_ipv6_only_node_has_no_usable_address_for_an_ipv4_target() {
         assert_eq!(rejected, Err(SendError::NoUsableAddress));
     }
     let stats = node.sender.stats();
-    assert_eq!((stats.rejected_no_usable_address, stats.failures_total()), (2, 0));
+    assert_eq!((stats.rejected_no_usable_address, stats.failures.values().sum::<u64>()), (2, 0));
 }
 
 #[tokio::test]

@@ -3,8 +3,9 @@
 use std::any::Any;
 use std::net::{SocketAddr, UdpSocket};
 
+use chitchat_transport::__internal::host;
 use chitchat_transport::AddressFamily;
-use chitchat_transport::conformance::{ConformanceFactory, host, inject_datagram};
+use chitchat_transport::conformance::{ConformanceFactory, inject_datagram};
 use chitchat_transport_udp::PlainUdpTransport;
 
 struct OverUdp(AddressFamily);

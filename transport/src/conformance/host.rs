@@ -1,4 +1,4 @@
-//! Detects the host's networking features, for the tests of this workspace. Not a stable interface.
+//! Detects the host's networking features, for the tests of this workspace.
 //!
 //! Each function probes the host with plain sockets, so that a bug in a transport cannot cause its
 //! test to be skipped. If a feature is missing, all but [`is_local`] print a `skipped:` line.

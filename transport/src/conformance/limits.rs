@@ -11,6 +11,7 @@ use super::{ConformanceFactory, ConformanceFailure, Outcome};
 use crate::contract::{TransportReceiver, TransportSender};
 use crate::error::SendError;
 use crate::inbound::Inbound;
+use crate::stats::TransportStats;
 
 /// Checks that a burst of messages of many sizes, including an empty one, arrives intact.
 pub async fn keeps_message_boundaries<F: ConformanceFactory>(
@@ -149,8 +150,9 @@ pub async fn bounds_its_queues<F: ConformanceFactory>(
         )));
     }
 
-    let lost =
-        || from.sender.stats().lost_to_full_queues() + to.sender.stats().lost_to_full_queues();
+    let lost_by =
+        |stats: TransportStats| stats.rejected_queue_full + stats.dropped_receive_queue_full;
+    let lost = || lost_by(from.sender.stats()) + lost_by(to.sender.stats());
     let check_counters = || match lost() {
         0 => Err(ConformanceFailure::new(
             "stats() shows no message lost to a full queue after a flood of three times \

@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
 use crate::connections::jitter::jittered;
+use crate::connections::table::Connections;
 
 /// The delay after the first failure; each further one doubles it. It is below the default gossip
 /// interval, so that a single failure costs no round. Without it, a closed port would be dialled
@@ -97,24 +98,15 @@ impl Default for Backoffs {
 }
 
 impl Backoffs {
+    /// Returns the backoffs in a hub's table of connections.
+    #[must_use]
+    pub fn of<W>(connections: &Connections<W>) -> &Self {
+        &connections.backoffs
+    }
+
     /// Makes the delays reproducible.
     pub(crate) fn seed_jitter(&mut self, seed: u64) {
         self.jitter = SmallRng::seed_from_u64(seed);
-    }
-
-    /// Records a failed dial.
-    ///
-    /// `rejected` is true if one side rejected the other. With `absent`, only dials to that node at
-    /// `addr` are delayed; without it, all dials to `addr`.
-    pub fn failed(
-        &mut self,
-        addr: SocketAddr,
-        absent: Option<&Arc<str>>,
-        rejected: bool,
-        now: Instant,
-    ) {
-        let cause = if rejected { Cause::Rejected } else { Cause::Unreachable };
-        self.back_off((addr, absent.cloned()), cause, now);
     }
 
     /// Records that no node has answered at `addr`.
@@ -209,7 +201,7 @@ impl Backoffs {
     }
 
     /// Resets the backoff of `addr`, where `node` has answered and accepted this node.
-    pub fn succeeded(&mut self, addr: SocketAddr, node: &Arc<str>) {
+    pub(crate) fn succeeded(&mut self, addr: SocketAddr, node: &Arc<str>) {
         self.failing.pop(&(addr, None));
         self.failing.pop(&(addr, Some(Arc::clone(node))));
     }
@@ -273,7 +265,7 @@ mod tests {
         assert_eq!(backoffs.not_before(addr, None, now), None);
         let mut waits = Vec::new();
         for _ in 0..40 {
-            backoffs.failed(addr, None, false, now);
+            backoffs.unreachable(addr, now);
             waits.push(backoffs.not_before(addr, None, now).unwrap() - now);
         }
         assert!(waits[0] >= FIRST_DELAY / 2 && waits[0] <= FIRST_DELAY);
@@ -292,12 +284,12 @@ mod tests {
         let [gone, down]: [SocketAddr; 2] =
             ["192.0.2.1:7", "192.0.2.2:7"].map(|addr| addr.parse().unwrap());
         let start = Instant::now();
-        backoffs.failed(down, None, false, start);
-        backoffs.failed(gone, None, false, start);
+        backoffs.unreachable(down, start);
+        backoffs.unreachable(gone, start);
         for minutes in 1..=3 {
             let now = start + Duration::from_secs(60 * minutes);
             assert_eq!(backoffs.in_a_row(gone), 1);
-            backoffs.failed(down, None, false, now);
+            backoffs.unreachable(down, now);
             backoffs.forget_unused(now);
         }
         assert_eq!((backoffs.failing.len(), backoffs.in_a_row(down)), (1, 4));
@@ -309,11 +301,11 @@ mod tests {
         let addr: SocketAddr = "192.0.2.1:7".parse().unwrap();
         let (gone, here): (Arc<str>, Arc<str>) = ("gone".into(), "here".into());
         let now = Instant::now();
-        backoffs.failed(addr, Some(&gone), true, now);
+        backoffs.rejected_by(addr, &gone, now);
         assert!(backoffs.not_before(addr, Some(&gone), now).is_some());
         assert_eq!(backoffs.not_before(addr, Some(&here), now), None);
         assert_eq!(backoffs.not_before(addr, None, now), None);
-        backoffs.failed(addr, None, false, now);
+        backoffs.unreachable(addr, now);
         assert!(backoffs.not_before(addr, Some(&here), now).is_some());
         backoffs.succeeded(addr, &here);
         assert_eq!(backoffs.not_before(addr, Some(&here), now), None);
@@ -326,7 +318,7 @@ mod tests {
         let (addr, now) = ("192.0.2.1:7".parse().unwrap(), Instant::now());
         let wait = |backoffs: &Backoffs| backoffs.not_before(addr, None, now).unwrap() - now;
         for seconds in [1, 2, 4, 8, 8] {
-            backoffs.failed(addr, None, false, now);
+            backoffs.unreachable(addr, now);
             assert!(wait(&backoffs) <= FIRST_DELAY, "after a restart it is found at once");
             backoffs.busy(addr, now);
             let longest = Duration::from_secs(seconds);

@@ -92,7 +92,7 @@ impl CloseCode {
     /// Without the feature `tls`, the reason is omitted.
     #[must_use]
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    pub fn with_reason(self, reason: &[u8]) -> std::sync::Arc<str> {
+    pub(crate) fn with_reason(self, reason: &[u8]) -> std::sync::Arc<str> {
         #[cfg(feature = "tls")]
         if !reason.is_empty() {
             let reason = chitchat_tls::escape_untrusted(reason, MAX_REASON_LEN);

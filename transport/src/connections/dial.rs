@@ -100,8 +100,8 @@ fn give_up<P: Protocol>(hub: &Hub<P>, peer: &Recipient) {
 /// Connects to the peer at the first of its addresses that works.
 ///
 /// If `expected` is given, only the node with that id is accepted. Returns `None` if all addresses
-/// fail. Pass the connection to [`Hub::admit`] to start using it.
-pub async fn connect<P: Protocol>(
+/// fail.
+pub(crate) async fn connect<P: Protocol>(
     hub: &Arc<Hub<P>>,
     addrs: Vec<SocketAddr>,
     expected: Option<&Arc<str>>,

@@ -20,7 +20,8 @@ use tokio::time::Instant;
 use crate::AddressFamily;
 use crate::connections::dial::attempt_in_background;
 use crate::connections::fallback::is_fallback;
-use crate::connections::{Connections, Hub, Link, Protocol, Recipient, Wire};
+use crate::connections::waiting::Recipient;
+use crate::connections::{Connections, Hub, Link, Protocol, Wire};
 
 /// A path is clearly slower if its round trip exceeds 1.25 times that of the other by this much. A
 /// handshake provides few samples, and they include the scheduling delays of both hosts.

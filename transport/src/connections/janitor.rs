@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::Lag;
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::link::Link;
 use crate::connections::protocol::{Links, Protocol, Wire};
 use crate::connections::{fallback, families, temporary};
+use crate::lag::Lag;
 
 /// The longest time between two checks. It is short compared with the timeouts that they enforce,
 /// and longer than the default gossip interval, so that a round usually triggers the check.

@@ -21,8 +21,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use crate::Lag;
 use crate::connections::lock;
+use crate::lag::Lag;
 use crate::lag::timers::{LATE, TICK};
 
 /// The limit under overload. With a single handshake, a slow node would be idle while it waits for

@@ -19,7 +19,7 @@ pub const BULK_FROM: usize = 16 << 10;
 
 /// The total bytes in all queues of a transport.
 #[derive(Debug)]
-pub struct TotalBytes {
+pub(crate) struct TotalBytes {
     bytes: AtomicUsize,
     limit: usize,
 }
@@ -27,13 +27,13 @@ pub struct TotalBytes {
 impl TotalBytes {
     /// Creates an empty total with a limit in bytes.
     #[must_use]
-    pub fn new(limit: usize) -> Arc<Self> {
+    pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { bytes: AtomicUsize::new(0), limit })
     }
 
     /// Returns the current total.
     #[must_use]
-    pub fn get(&self) -> usize {
+    pub(crate) fn get(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
@@ -96,12 +96,12 @@ fn cost(message: &Bytes) -> usize {
 impl SendQueue {
     /// Creates a queue with this limit, and the shared limit of all queues.
     #[must_use]
-    pub fn new(limit: usize, total: Arc<TotalBytes>) -> Self {
+    pub(crate) fn new(limit: usize, total: Arc<TotalBytes>) -> Self {
         Self { lanes: Mutex::default(), limit, total, filled: Notify::new() }
     }
 
     /// Queues a message, or returns it with an error.
-    pub fn push(&self, message: Bytes) -> Result<(), (SendError, Bytes)> {
+    pub(crate) fn push(&self, message: Bytes) -> Result<(), (SendError, Bytes)> {
         let cost = cost(&message);
         let mut lanes = lock(&self.lanes);
         if lanes.closed {

@@ -30,8 +30,7 @@ const STALE_AFTER_AT_ADDR: Duration = Duration::from_millis(400);
 
 /// The recipient of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "there are no others")]
-pub enum Recipient {
+pub(crate) enum Recipient {
     /// A known node, and no other.
     Node(Arc<str>),
     /// Any node that listens at this address.
@@ -40,8 +39,7 @@ pub enum Recipient {
 
 impl Recipient {
     /// Returns the node that must be there, if known.
-    #[must_use]
-    pub fn node_id(&self) -> Option<&Arc<str>> {
+    pub(crate) fn node_id(&self) -> Option<&Arc<str>> {
         match self {
             Recipient::Node(node_id) => Some(node_id),
             Recipient::Addr(_) => None,

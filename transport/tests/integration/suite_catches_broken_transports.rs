@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat_transport::conformance::{self, ConformanceFactory, ConformanceFailure, Outcome};
+use chitchat_transport::__internal::checks::{self, ConformanceFailure, Outcome};
+use chitchat_transport::conformance::ConformanceFactory;
 use chitchat_transport::memory::{MemoryNetwork, MemoryTransport};
 
 use crate::broken::{Factory, Fault};
@@ -29,7 +30,7 @@ macro_rules! caught {
         $(
             #[test]
             fn $test() {
-                let check = async |factory: &Factory| conformance::$check(factory).await;
+                let check = async |factory: &Factory| checks::$check(factory).await;
                 assert_eq!(run(Fault::None, LONG_TIMEOUT, check), Ok(Outcome::Passed));
 
                 let fail = |timeout| {
@@ -157,9 +158,9 @@ caught! {
 #[test]
 fn counters_may_lag_behind_the_messages() {
     let verdicts = [
-        run(Fault::CountsLate, LONG_TIMEOUT, conformance::delivers_both_ways),
-        run(Fault::CountsLate, LONG_TIMEOUT, conformance::rejects_a_message_that_is_too_large),
-        run(Fault::CountsLate, LONG_TIMEOUT, conformance::bounds_its_queues),
+        run(Fault::CountsLate, LONG_TIMEOUT, checks::delivers_both_ways),
+        run(Fault::CountsLate, LONG_TIMEOUT, checks::rejects_a_message_that_is_too_large),
+        run(Fault::CountsLate, LONG_TIMEOUT, checks::bounds_its_queues),
     ];
     assert_eq!(verdicts, [const { Ok(Outcome::Passed) }; 3]);
 }
@@ -178,8 +179,8 @@ fn a_check_that_does_not_apply_is_skipped_with_a_reason() {
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let plain = Plain(Arc::new(MemoryNetwork::new(1)));
-    let outcome = runtime.block_on(conformance::survives_garbage(&plain)).unwrap();
+    let outcome = runtime.block_on(checks::survives_garbage(&plain)).unwrap();
     assert!(matches!(outcome, Outcome::Skipped(reason) if reason.contains("no way to inject")));
-    let outcome = runtime.block_on(conformance::reports_an_unreachable_peer(&plain)).unwrap();
+    let outcome = runtime.block_on(checks::reports_an_unreachable_peer(&plain)).unwrap();
     assert!(matches!(outcome, Outcome::Skipped(_)));
 }

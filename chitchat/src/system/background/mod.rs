@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use chitchat_transport::unwind::{catch_panic, panic_message};
+use chitchat_transport::__internal::{catch_panic, panic_message};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

@@ -2,7 +2,7 @@
 
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::TlsTcpTransport;
-use chitchat::transport::conformance::host;
+use chitchat::transport::__internal::host;
 use chitchat::transport::{Report, UnreachableReason};
 use chitchat_test_support::wait::until;
 use tokio::net::TcpSocket;

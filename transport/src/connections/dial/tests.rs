@@ -205,7 +205,7 @@ async fn a_full_hub_keeps_every_spoke_beside_failing_dials_and_duplicates() {
     let spokes = 0..harness.hub.config.max_connections;
     let spokes: Vec<String> = spokes.map(|number| format!("spoke-{number}")).collect();
     for spoke in spokes.iter().chain(&spokes[200..]) {
-        assert!(harness.hub.admit(established(spoke, None), None));
+        assert!(harness.hub.admit(established(spoke, None)));
         sleep(MOMENT).await;
     }
     harness.dial(1_000..1_500).await;
@@ -219,7 +219,7 @@ async fn busy_connections_are_closed_only_above_twice_the_limit() {
     let limit = harness.hub.config.max_connections;
     let peers: Vec<String> = (0..2 * limit + 10).map(|number| format!("peer-{number}")).collect();
     for peer in &peers {
-        assert!(harness.hub.admit(established(peer, None), None));
+        assert!(harness.hub.admit(established(peer, None)));
     }
 
     for _ in 0..4 {
@@ -299,7 +299,7 @@ async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialle
     for (node_id, dialled) in [("a", None), ("a", Some(addr(7))), ("z", None)] {
         let harness = Harness::new();
         harness.place(8, node_id, MOMENT);
-        harness.hub.admit(established(node_id, dialled), None);
+        harness.hub.admit(established(node_id, dialled));
         let old = harness.ask(node_id).await;
         sleep(SECOND / 2).await;
         let new = harness.link(node_id).unwrap();
@@ -315,7 +315,7 @@ async fn an_unanswered_request_is_repeated_at_another_address_whoever_has_dialle
 async fn a_slow_connection_outlives_its_replacement_and_gets_more_time() {
     let harness = Harness::new();
     harness.place(8, "slow", MOMENT);
-    harness.hub.admit(established("slow", Some(addr(7))), None);
+    harness.hub.admit(established("slow", Some(addr(7))));
     for _ in 0..20 {
         let old = harness.ask("slow").await;
         sleep(SECOND).await;
@@ -346,7 +346,7 @@ async fn a_long_round_trip_is_not_taken_for_a_broken_path() {
 async fn a_message_for_an_address_goes_there_although_its_node_has_another_connection() {
     let harness = Harness::new();
     harness.place(8, "a", Duration::ZERO);
-    harness.hub.admit(established("a", None), None);
+    harness.hub.admit(established("a", None));
     harness.dial([8]).await;
     let links = harness.hub.connections().open();
     let used = links.iter().filter(|(link, _)| !link.queue.is_empty());
@@ -364,7 +364,7 @@ async fn an_address_that_another_node_has_taken_rests_until_the_missing_one_is_b
     }
     let dials = harness.hub.stats().identities_rejected["wrong_node"];
     assert!(dials <= 12, "{dials} dials in five minutes");
-    harness.hub.admit(established("missing", None), None);
+    harness.hub.admit(established("missing", None));
     let rests =
         harness.hub.connections().backoffs.not_before(addr(0), missing.node_id(), Instant::now());
     assert_eq!(rests, None);
@@ -467,7 +467,7 @@ async fn the_transport_closes_when_an_essential_task_panics() {
 #[tokio::test(start_paused = true)]
 async fn a_refusal_from_before_an_answer_causes_no_later_failover() {
     let harness = Harness::new();
-    harness.hub.admit(established("a", Some(addr(7))), None);
+    harness.hub.admit(established("a", Some(addr(7))));
     let link = harness.ask("a").await;
     // The first refusal starts a dial, and the second arrives during it.
     for _ in 0..2 {
@@ -530,7 +530,7 @@ async fn a_lost_connection_is_reported_and_redialled_unless_it_leads_to_this_nod
 async fn an_unanswered_connection_is_a_failure_unless_it_leads_to_this_node() {
     for (node_id, is_peer) in [("peer", true), ("us", false)] {
         let mut harness = Harness::new();
-        harness.hub.admit(established(node_id, Some(addr(7))), None);
+        harness.hub.admit(established(node_id, Some(addr(7))));
 
         // The failover would dial a silent address.
         let link = harness.ask(node_id).await;
@@ -549,7 +549,7 @@ async fn too_many_connections_are_dropped_and_are_a_failure_unless_they_come_fro
     for (node_id, is_peer) in [("peer", true), ("us", false)] {
         let mut harness = Harness::new();
 
-        let admitted = (0..50).map(|_| harness.hub.admit(established(node_id, None), None));
+        let admitted = (0..50).map(|_| harness.hub.admit(established(node_id, None)));
 
         assert_eq!(admitted.filter(|is_admitted| *is_admitted).count(), 32, "{node_id}");
         assert_eq!(harness.has_reported_or_counted_a_failure(), is_peer, "{node_id}");

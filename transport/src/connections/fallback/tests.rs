@@ -4,11 +4,11 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::connections::dial::connect;
 use crate::connections::schedules::port::Port;
 use crate::connections::wire_info::WireInfo;
 use crate::connections::{
-    ByCarrier, ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, connect,
-    janitor,
+    ByCarrier, ConnectError, ConnectionConfig, End, Established, OpenSockets, RemoteNode, janitor,
 };
 use crate::{Destination, Inbound, Inbox, TransportReceiver as _};
 
@@ -412,7 +412,7 @@ async fn a_new_connection_over_the_other_carrier_wins_whichever_end_has_dialled(
     sleep(SECOND).await;
 
     let established = connect(&harness.hub, vec![addr()], None).await.unwrap();
-    harness.hub.admit(established, None);
+    harness.hub.admit(established);
     assert_eq!(harness.hub.connections().of_node("peer").unwrap().wire, Preferred);
 }
 

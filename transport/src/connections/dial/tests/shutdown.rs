@@ -64,7 +64,7 @@ async fn it_does_not_wait_for_an_address_whose_last_dial_has_failed() {
 async fn it_does_not_wait_for_a_seed_that_has_left_without_a_closed_port() {
     for dialled in [Some(addr(7)), None] {
         let harness = Harness::new();
-        harness.hub.admit(established("peer", dialled), None);
+        harness.hub.admit(established("peer", dialled));
         harness.send([Destination::node("peer", [addr(7)])]).await;
         harness.link("peer").unwrap().queue.pop_small().unwrap();
         sleep(SECOND * 2).await;
@@ -80,7 +80,7 @@ async fn it_does_not_wait_for_a_seed_that_has_left_without_a_closed_port() {
 async fn it_waits_for_a_member_that_has_closed_an_idle_connection() {
     let harness = Harness::new();
     harness.place(7, "peer", MOMENT * 5);
-    harness.hub.admit(established("peer", Some(addr(7))), None);
+    harness.hub.admit(established("peer", Some(addr(7))));
     sleep(SECOND * 2).await;
     harness.end("peer", End::Orderly).await;
     harness.send([Destination::node("peer", [addr(7)])]).await;
