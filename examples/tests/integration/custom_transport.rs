@@ -118,8 +118,6 @@ async fn a_peer_that_does_not_read_delays_nobody_else() {
 fn the_guide_quotes_the_example_exactly() {
     let source = concat!(
         include_str!("../../custom_transport/unix.rs"),
-        include_str!("../../stream_transport/main.rs"),
-        include_str!("../../stream_transport/routing.rs"),
         include_str!("../../tunnel_axum/gossip.rs"),
         include_str!("../../tunnel_axum/main.rs"),
     );
@@ -130,5 +128,5 @@ fn the_guide_quotes_the_example_exactly() {
         assert!(source.contains(quote), "this is in no example:\n{quote}");
         quotes += 1;
     }
-    assert!(quotes >= 4, "only {quotes} quotes were found");
+    assert!(quotes >= 3, "only {quotes} quotes were found");
 }

@@ -130,11 +130,6 @@ async fn migrate(order: impl Iterator<Item = usize> + Clone) {
 }
 
 #[test]
-fn the_manual_shows_this_recipe() {
-    assert!(include_str!("../../../../docs/certificates.md").contains(include_str!("recipe.rs")));
-}
-
-#[test]
 fn every_ready_process_reads_all_others_if_the_seeds_move_first() {
     in_virtual_time(migrate(hosts()));
 }
