@@ -3,7 +3,6 @@
 pub(crate) mod broadcasts;
 pub(crate) mod control;
 pub(crate) mod json_parts;
-pub(crate) mod keep_alive;
 pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod list;

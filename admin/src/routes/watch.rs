@@ -9,7 +9,6 @@ use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
@@ -26,7 +25,6 @@ use tokio::time::timeout;
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
 use crate::routes::json_parts::{Parts, concat, string, text, whole};
-use crate::routes::keep_alive::{KeepAlive, Probe};
 use crate::routes::monitor::{Position, Records};
 use crate::routes::query::{KeyFilter, Parameters};
 use crate::routes::view::{View, certificate, reason};
@@ -35,6 +33,9 @@ use crate::routes::view::{View, certificate, reason};
 const QUEUE_LEN: usize = 16;
 /// Clients that take longer to read the first snapshot, or the changes between two, are disconnected.
 const MAX_DELIVERY: Duration = Duration::from_secs(60);
+/// Time without events after which a blank line is sent. Clients rely on it to detect a dead
+/// connection, so it must not grow.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// How a stream separates its events.
 struct Framing {
@@ -85,15 +86,12 @@ pub(crate) fn respond(
     let framing =
         if accept.contains(SERVER_SENT_EVENTS.content_type) { &SERVER_SENT_EVENTS } else { &LINES };
 
-    let probe = Probe::default();
-    let state = (events, KeepAlive::new(probe.clone()));
-    let frames = stream::unfold(state, move |(mut events, mut keep_alive)| async move {
-        let frame = tokio::select! {
-            biased;
-            event = events.next() => concat(vec![text(framing.before), event?, text(framing.after)]),
-            () = keep_alive.due() => text(framing.keep_alive),
+    let frames = stream::unfold(events, move |mut events| async move {
+        let frame = match timeout(KEEP_ALIVE, events.next()).await {
+            Ok(event) => concat(vec![text(framing.before), event?, text(framing.after)]),
+            Err(_) => text(framing.keep_alive),
         };
-        Some((frame, (events, keep_alive)))
+        Some((frame, events))
     });
 
     let headers = [
@@ -102,15 +100,7 @@ pub(crate) fn respond(
         // By default, nginx holds events back until they fill its buffer.
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
-    (headers, Extension(probe), Body::from_stream(frames.flat_map(stream::iter))).into_response()
-}
-
-/// Whether a response is a stream of events. An application's own routes can have those too.
-pub(crate) fn is_stream(response: &Response) -> bool {
-    let Some(content_type) = response.headers().get(CONTENT_TYPE) else { return false };
-    [LINES, SERVER_SENT_EVENTS]
-        .iter()
-        .any(|framing| content_type.as_bytes().starts_with(framing.content_type.as_bytes()))
+    (headers, Body::from_stream(frames.flat_map(stream::iter))).into_response()
 }
 
 /// Waits for records after `position`. `None` for a client that wants none.

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use axum::http::header::CONNECTION;
+use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::serve::Listener;
@@ -22,8 +22,6 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{Instant, timeout_at};
 
 use crate::error_response::ErrorResponse;
-use crate::routes::keep_alive::Probe;
-use crate::routes::watch::is_stream;
 
 /// Maximum number of connections that carry no stream.
 const MAX_ORDINARY: usize = 256;
@@ -176,13 +174,8 @@ impl Limits {
 pub(crate) struct Slot {
     limits: Arc<Limits>,
     /// Set if the latest response is a stream.
-    stream: Mutex<Option<Stream>>,
+    stream: Mutex<Option<OwnedSemaphorePermit>>,
     is_evicted: watch::Receiver<bool>,
-}
-
-struct Stream {
-    _permit: OwnedSemaphorePermit,
-    probe: Option<Probe>,
 }
 
 impl Slot {
@@ -217,12 +210,11 @@ impl Slot {
         let Ok(permit) = Arc::clone(&self.limits.streams).try_acquire_owned() else {
             return self.limits.refuse_stream();
         };
-        let probe = response.extensions().get().cloned();
-        self.set_stream(Some(Stream { _permit: permit, probe }));
+        self.set_stream(Some(permit));
         response
     }
 
-    fn set_stream(&self, stream: Option<Stream>) {
+    fn set_stream(&self, stream: Option<OwnedSemaphorePermit>) {
         let mut current = lock(&self.stream);
         match (&*current, &stream) {
             (None, Some(_)) => self.limits.ordinary.send_modify(|count| *count -= 1),
@@ -237,13 +229,8 @@ impl Slot {
         let _ = self.is_evicted.clone().wait_for(|is_evicted| *is_evicted).await;
     }
 
-    pub(crate) fn has_stream(&self) -> bool {
+    fn has_stream(&self) -> bool {
         lock(&self.stream).is_some()
-    }
-
-    /// `None` for the streams of an application's own routes.
-    pub(crate) fn probe(&self) -> Option<Probe> {
-        lock(&self.stream).as_ref()?.probe.clone()
     }
 }
 
@@ -253,6 +240,14 @@ impl Drop for Slot {
             self.limits.ordinary.send_modify(|count| *count -= 1);
         }
     }
+}
+
+/// Whether a response is a stream of events. An application's own routes can have those too.
+fn is_stream(response: &Response) -> bool {
+    let Some(content_type) = response.headers().get(CONTENT_TYPE) else { return false };
+    ["application/x-ndjson", "text/event-stream"]
+        .iter()
+        .any(|stream_type| content_type.as_bytes().starts_with(stream_type.as_bytes()))
 }
 
 fn refuse_request() -> Response {
@@ -284,8 +279,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::header::CONTENT_TYPE;
-
     use super::*;
 
     #[tokio::test]

@@ -1,9 +1,6 @@
 //! Serves HTTP over TCP or Unix sockets, with limits.
 
-mod client_io;
 mod connections;
-mod head_timer;
-mod write_timeout;
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -21,7 +18,7 @@ use axum::serve::Listener;
 use futures_util::TryFutureExt as _;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
@@ -29,24 +26,18 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::timeout;
+use tokio_io_timeout::TimeoutWriter;
 
-use self::client_io::ClientIo;
 use self::connections::Connections;
-use self::head_timer::HeadTimer;
-use self::write_timeout::WriteTimeout;
 use crate::access::OnUnixSocket;
 
-/// Time limit for the head of a request.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit between two requests. A request fails if it is sent just as its connection is closed,
-/// so this exceeds the usual polling periods.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// Time limit for the head of a request, counted from the previous response. A request fails if it is
+/// sent just as its connection is closed, so this exceeds the usual polling periods.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 /// A client that reads nothing for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of buffered bytes for a client that does not read, in addition to one response.
 const MAX_BUFFER_LEN: usize = 64 << 10;
-/// How often a waiting request on a Unix socket checks whether its client is still connected.
-const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a full server lets new clients wait. Health probes often time out after a second.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The same on a Unix socket, whose clients are trusted, and whose writes may wait for the disk.
@@ -59,9 +50,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 /// `listener` is a tokio `TcpListener` or `UnixListener`. Unlike `axum::serve`, this limits clients,
 /// so that health probes always get through:
 ///
-/// - The head of a request must arrive within 10 seconds, a client must not stop reading for 30
-///   seconds, and clients take turns.
-/// - A connection is closed if no further request begins within 75 seconds.
+/// - A connection is closed if its next request has not arrived within 75 seconds, or if its client
+///   stops reading for 30 seconds. Clients take turns.
 /// - Up to 384 streams of events (`application/x-ndjson` or `text/event-stream`) are served at a
 ///   time. Further ones are refused with status 503, and a warning is logged.
 /// - With more than 192 other connections, each is closed after its response.
@@ -69,9 +59,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 ///   After that, the oldest connections are closed, and a warning is logged. Requests that they
 ///   have sent are answered with status 503.
 ///
-/// A client may close its sending side after a request, which only ends a stream of the application's
-/// own routes. On a Unix socket, a disconnect also cancels the request. Over TCP, the two look the
-/// same, so the request is still handled.
+/// A client that disconnects, or closes its sending side, cancels its request.
 ///
 /// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
 ///
@@ -88,9 +76,12 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 /// ```
 pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Output = ()>) {
     let mut http = http1::Builder::new();
-    http.half_close(true).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_BUFFER_LEN);
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_BUFFER_LEN);
+    // A vectored write raises SIGPIPE if the client has gone, which ends a program that does not
+    // ignore that signal.
+    http.writev(false);
 
-    let app = app.layer(from_fn(handle));
+    let app = app.layer(from_fn(take_turns));
 
     let mut connections = Connections::new();
     let graceful = GracefulShutdown::new();
@@ -107,13 +98,12 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
         }
         let is_unix = is_unix_stream(&io);
 
+        let mut io = TimeoutWriter::new(io);
+        io.set_timeout(Some(WRITE_TIMEOUT));
+        let io = TokioIo::new(Box::pin(io));
+
         let app = TowerToHyperService::new(app.clone());
         connections.add(|slot| {
-            let received = Arc::default();
-            http.timer(HeadTimer { received: Arc::clone(&received), idle_timeout: IDLE_TIMEOUT });
-            let io = ClientIo::new(io, received, Arc::clone(&slot));
-            let io = TokioIo::new(WriteTimeout::new(io, WRITE_TIMEOUT));
-
             let service = service_fn(move |mut request: Request<_>| {
                 if is_unix {
                     request.extensions_mut().insert(OnUnixSocket);
@@ -139,24 +129,14 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
     let _ = timeout(END_TIMEOUT, graceful.shutdown()).await;
 }
 
-async fn handle(request: Request, next: Next) -> Response {
-    // A client may send many requests at once. Before each, it waits for its turn, so that others,
-    // such as health probes, do not have to wait for all of them.
+/// A client may send many requests at once. Before each, it waits for its turn, so that others, such
+/// as health probes, do not have to wait for all of them.
+///
+/// In that pause, hyper also detects a client that has already gone. Its write could otherwise be
+/// applied after a later one.
+async fn take_turns(request: Request, next: Next) -> Response {
     yield_now().await;
-
-    let is_on_unix_socket = request.extensions().get::<OnUnixSocket>().is_some();
-    let mut response = pin!(next.run(request));
-    if !is_on_unix_socket {
-        return response.await;
-    }
-
-    // `ClientIo` detects a disconnect whenever this task wakes up. The socket cannot wake it: hyper
-    // does not read during a request, and after a half-close, the socket is always readable.
-    loop {
-        if let Ok(response) = timeout(DISCONNECT_CHECK_INTERVAL, &mut response).await {
-            return response;
-        }
-    }
+    next.run(request).await
 }
 
 /// Like [`serve`], but on a thread of its own. For clients that you do not trust: however many

@@ -12,7 +12,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use axum::serve::ListenerExt as _;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::{Access, control_router, router, router_with, serve, serve_on_own_thread};
+use chitchat_admin::{control_router, router, serve, serve_on_own_thread};
 use chitchat_test_support::log::Log;
 use chitchat_test_support::wait::soon;
 use futures_util::future::join_all;
@@ -76,7 +76,7 @@ async fn an_endless_request_head_is_cut_off() {
     slow.write_all(b"GET / HTTP/1.1\r\nx: ").await.expect("the beginning is taken");
     while slow.write_all(b"x").await.is_ok() {
         sleep(Duration::from_secs(1)).await;
-        assert!(begin.elapsed() < Duration::from_secs(20), "it goes on for ever");
+        assert!(begin.elapsed() < Duration::from_secs(80), "it goes on for ever");
     }
 }
 
@@ -96,7 +96,7 @@ async fn seconds_until_closed(mut stream: DuplexStream) -> f64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_may_be_idle_for_longer_than_a_head_may_take() {
+async fn a_connection_outlasts_the_pauses_of_a_client_that_polls_every_minute() {
     let (caller, door) = Caller::new();
     let app = Router::new().fallback(async |_body: String| "hello");
     tokio::spawn(serve(door, app, pending()));
@@ -114,48 +114,64 @@ async fn a_connection_may_be_idle_for_longer_than_a_head_may_take() {
     };
 
     assert_eq!(seconds_until_closed(poll_every_minute().await).await, 75.0);
-
-    let mut slow = poll_every_minute().await;
-    for (pause, part) in [(30, "GET /"), (6, " HTTP")] {
-        sleep(Duration::from_secs(pause)).await;
-        slow.write_all(part.as_bytes()).await.expect("the connection is open");
-    }
-    assert_eq!(seconds_until_closed(slow).await, 4.0);
-
-    assert_eq!(seconds_until_closed(caller.connect().await).await, 10.0);
+    assert_eq!(seconds_until_closed(caller.connect().await).await, 75.0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_closes_its_sending_side_is_answered() {
+async fn a_truncated_value_is_not_written() {
     let [a, _b] = cluster().await;
     let (caller, door) = Caller::new();
-    let app = router_with(a.clone(), Access::full()).merge(control_router(a.clone()));
-    tokio::spawn(serve(door, app, pending()));
-    let send = async |request: &str| {
-        let mut stream = caller.connect().await;
-        stream.write_all(request.as_bytes()).await.expect("the request is taken");
-        stream.shutdown().await.expect("closed");
-        stream
-    };
+    tokio::spawn(serve(door, control_router(a.clone()), pending()));
 
-    let mut write = send("PUT /v1/keys/k HTTP/1.1\r\ncontent-length: 1\r\n\r\nx").await;
-    read_until(&mut write, "200 OK").await;
-    assert_eq!(seconds_until_closed(write).await, 0.0);
+    let mut client = caller.connect().await;
+    let request = b"PUT /v1/keys/k HTTP/1.1\r\ncontent-length: 2\r\n\r\nx";
+    client.write_all(request).await.expect("the request is taken");
+    sleep(Duration::from_secs(1)).await;
+    client.shutdown().await.expect("closed");
 
-    let truncated = send("PUT /v1/keys/k HTTP/1.1\r\ncontent-length: 2\r\n\r\ny").await;
-    assert_eq!(seconds_until_closed(truncated).await, 0.0);
-    assert_eq!(a.get("k").as_deref(), Some("x"));
+    assert_eq!(seconds_until_closed(client).await, 0.0);
+    assert_eq!(a.get("k"), None);
+}
 
-    let mut watch = send("GET /v1/watch HTTP/1.1\r\n\r\n").await;
-    read_until(&mut watch, "snapshot_end").await;
-    sleep(Duration::from_secs(100)).await;
-    a.set("later", "1").expect("a write");
-    read_until(&mut watch, "later").await;
+#[cfg(not(target_os = "linux"))]
+#[test]
+#[ignore = "needs Linux"]
+fn a_response_on_a_broken_connection_raises_no_sigpipe() {
+    unreachable!("stands for a test that compiles only on Linux");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_response_on_a_broken_connection_raises_no_sigpipe() {
+    use nix::sys::signal::{SigSet, Signal};
+    use nix::sys::signalfd::{SfdFlags, SignalFd};
+
+    // While it is blocked, Linux keeps the signal for this thread.
+    let sigpipe = SigSet::from(Signal::SIGPIPE);
+    sigpipe.thread_block().expect("the signal is blocked");
+    let signals = SignalFd::with_flags(&sigpipe, SfdFlags::SFD_NONBLOCK).expect("a descriptor");
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let addr = listener.local_addr().expect("an address");
+    let listener = listener.tap_io(|stream| {
+        SockRef::from(&*stream).shutdown(std::net::Shutdown::Write).expect("writes fail now");
+    });
+    let (stop, mut stopped) = mpsc::channel(1);
+    let app = Router::new().fallback(async move || {
+        stop.send(()).await.expect("the server runs");
+        "hello"
+    });
+    let mut client = TcpStream::connect(addr).await.expect("it listens");
+    client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
+
+    serve(listener, app, async { stopped.recv().await.expect("a request") }).await;
+
+    assert!(signals.read_signal().expect("it can be read").is_none());
 }
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_request_on_a_unix_socket_is_cancelled_only_by_a_disconnect() {
+async fn a_write_whose_client_has_given_up_is_not_handled() {
     use tokio::net::{UnixListener, UnixStream};
 
     let directory = tempfile::tempdir_in("/tmp").expect("a directory");
@@ -163,9 +179,8 @@ async fn a_request_on_a_unix_socket_is_cancelled_only_by_a_disconnect() {
     let listener = UnixListener::bind(&path).expect("a socket");
     let send = async |key: &str| {
         let mut stream = UnixStream::connect(&path).await.expect("connected");
-        let request = format!("PUT /{key} HTTP/1.1\r\n\r\n");
+        let request = format!("PUT /{key} HTTP/1.1\r\ncontent-length: 1\r\n\r\nx");
         stream.write_all(request.as_bytes()).await.expect("the request is taken");
-        stream.shutdown().await.expect("closed");
         stream
     };
 
@@ -202,17 +217,12 @@ async fn a_disconnect_from_a_unix_socket_cancels_a_request_that_is_waiting() {
     let listener = UnixListener::bind(&path).expect("a socket");
     tokio::spawn(serve(listener, Router::new().fallback(wait_forever), pending()));
 
-    for closes_sending_side in [false, true] {
-        let mut client = UnixStream::connect(&path).await.expect("connected");
-        client.write_all(b"POST / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
-        if closes_sending_side {
-            client.shutdown().await.expect("closed");
-        }
-        let cancelled = soon("the request starts", requests.recv()).await.expect("a request");
+    let mut client = UnixStream::connect(&path).await.expect("connected");
+    client.write_all(b"POST / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
+    let cancelled = soon("the request starts", requests.recv()).await.expect("a request");
 
-        drop(client);
-        soon("the request is cancelled", cancelled).await.expect_err("nothing is sent");
-    }
+    drop(client);
+    soon("the request is cancelled", cancelled).await.expect_err("nothing is sent");
 }
 
 #[tokio::test(start_paused = true)]
