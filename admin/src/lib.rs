@@ -49,6 +49,12 @@ use routes::{
 };
 pub use serving::{serve, serve_on_own_thread};
 
+/// For the agent, which is released together with this crate. Not part of the API.
+#[doc(hidden)]
+pub mod __internal {
+    pub use crate::duration::{format_duration, parse_duration};
+}
+
 /// Time limit for requests that change state, including their body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -12,6 +12,7 @@ use chitchat::__internal::run_blocking;
 use chitchat::{Batch, ChitchatHandle};
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
+use crate::duration::parse_duration;
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
 use crate::key_store::KeyStore;
@@ -219,10 +220,9 @@ pub(crate) fn ttl(mut parameters: Parameters) -> Result<Option<Duration>, ErrorR
     let ttl = parameters.take_one("ttl")?;
     parameters.end("ttl")?;
     ttl.map(|text| {
-        let duration = crate::duration::parse(&text);
-        duration.map_err(|error| {
+        parse_duration(&text).ok_or_else(|| {
             ErrorResponse::bad_request(format!(
-                "ttl={text}: {error}; use a duration such as ttl=30s"
+                "ttl={text} is invalid; use a duration such as ttl=30s"
             ))
         })
     })

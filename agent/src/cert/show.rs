@@ -130,7 +130,9 @@ fn report(
 
     let time = |seconds: i64| {
         let since = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-        humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since).to_string()
+        // Unlike a `Timestamp`, this reaches the end of 9999, which stands for no expiry.
+        let at = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(since);
+        format!("{at}Z")
     };
     let validity = certificate.validity();
     let now = x509_parser::time::ASN1Time::now().timestamp();

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
+use chitchat_admin::__internal::format_duration;
 use chitchat_admin::api::{
     KeyChanges, KeysChanged, MAX_BODY_LEN, Node, NodeCondition, ProblemKind, Status, WriteResult,
 };
@@ -238,7 +239,7 @@ pub(crate) async fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn ttl_query(ttl: Option<Duration>) -> String {
-    let text = ttl.map(|ttl| humantime::format_duration(ttl).to_string());
+    let text = ttl.map(format_duration);
     text.map(|text| format!("?ttl={}", encoded(&text))).unwrap_or_default()
 }
 

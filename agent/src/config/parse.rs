@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chitchat::protocol::LinkLimits;
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ConfigError};
+use chitchat_admin::__internal::parse_duration;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 const DEFAULT_PORT: u16 = 7280;
@@ -114,8 +115,8 @@ pub(super) fn boolean(text: &str) -> Result<bool, String> {
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text.trim())
-        .map_err(|_| format!("{text:?} is not a duration, such as 500ms, 30s or 24h"))
+    parse_duration(text.trim())
+        .ok_or_else(|| format!("{text:?} is not a duration, such as 500ms, 30s or 24h"))
 }
 
 pub(super) fn duration_or_off(text: &str) -> Result<Option<Duration>, String> {

@@ -26,7 +26,9 @@ mod token;
 
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
+use chitchat_admin::__internal::parse_duration;
 use chitchat_admin::{Access, router_with, serve};
 use clap::Args;
 use tokio::net::TcpListener;
@@ -58,8 +60,12 @@ pub(crate) struct DemoArgs {
     #[arg(long)]
     no_browser: bool,
     /// Short, so that dead nodes are detected quickly. Tests raise it to tolerate a busy machine.
-    #[arg(long, hide = true, default_value = "200ms")]
-    gossip_interval: humantime::Duration,
+    #[arg(long, hide = true, default_value = "200ms", value_parser = interval)]
+    gossip_interval: Duration,
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).ok_or("use a duration such as 200ms")
 }
 
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
@@ -74,7 +80,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
 async fn show(args: &DemoArgs) -> Result<(), Failure> {
     let story = Story::begin();
     platform::raise_open_file_limit(OPEN_FILES);
-    let mut cluster = Cluster::prepare(args.gossip_interval.into()).await?;
+    let mut cluster = Cluster::prepare(args.gossip_interval).await?;
     let folder = cluster.folder().display();
     story.say(Style::Plain, &format!("certificates and configurations are in {folder}"))?;
     for node in 0..EMBEDDED {

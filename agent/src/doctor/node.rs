@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::Stats;
+use chitchat_admin::__internal::format_duration;
 use chitchat_admin::api::{Node, Nodes, ProblemKind, Status, Transfer};
 
 use super::{Findings, Level, views};
@@ -132,8 +133,7 @@ fn examine_intervals(own_ms: u64, nodes: &Nodes, findings: &mut Findings) {
         }
     }
     for (other_ms, names) in by_interval.into_iter().take(MAX_LISTED) {
-        let [own, other] =
-            [own_ms, other_ms].map(|ms| humantime::format_duration(Duration::from_millis(ms)));
+        let [own, other] = [own_ms, other_ms].map(|ms| format_duration(Duration::from_millis(ms)));
         let text = format!(
             "`gossip_interval` is {own} here, but {other} on {}; use the same value on all nodes",
             listed(&names)

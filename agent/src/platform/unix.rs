@@ -10,6 +10,7 @@ use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use chitchat_admin::__internal::format_duration;
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
 use rustix::process::{
@@ -188,7 +189,7 @@ fn write_config(path: &Path, node: &NodeSettings) -> io::Result<()> {
     let listen = texts(&node.listen);
     let advertise = texts(&node.advertise);
     let seeds = texts(&node.seeds);
-    let interval = humantime::format_duration(node.gossip_interval);
+    let interval = format_duration(node.gossip_interval);
     let config = format!(
         r#"cluster = "{CLUSTER}"
 node = "{name}"

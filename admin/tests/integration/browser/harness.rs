@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
@@ -15,6 +15,7 @@ use chitchat_admin::api::{NodeCondition, WatchEvent};
 use chitchat_admin::{router, serve};
 use chitchat_test_support::size::skips_in_quick_run;
 use futures_util::stream;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -26,8 +27,7 @@ pub(crate) struct Harness {
 }
 
 pub(crate) fn at(seconds_ago: u64) -> String {
-    let at = SystemTime::now() - Duration::from_secs(seconds_ago);
-    humantime::format_rfc3339_millis(at).to_string()
+    format!("{:.3}", Timestamp::now() - Duration::from_secs(seconds_ago))
 }
 
 pub(crate) fn traffic(seconds_ago: u64, bytes: u64, rejected: Value) -> Value {
@@ -106,10 +106,10 @@ pub(crate) fn node(node_id: &str, ip: &str, role: &str) -> Value {
 /// and subject).
 pub(crate) fn certified(mut node: Value, days: u64, cas: &[(&str, &str)]) -> Value {
     // A bit more: the page rounds down.
-    let not_after = SystemTime::now() + Duration::from_secs(days * 86_400 + 3_600);
+    let not_after = Timestamp::now() + Duration::from_secs(days * 86_400 + 3_600);
     let trusted: BTreeMap<_, _> = cas.iter().copied().collect();
     node["certificate"] = json!({
-        "not_after": humantime::format_rfc3339_millis(not_after).to_string(),
+        "not_after": format!("{not_after:.3}"),
         "trusted_cas": trusted,
         "issuer": cas.first().map(|(fingerprint, _)| fingerprint),
     });

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use humantime::format_duration;
+use chitchat_admin::__internal::format_duration;
 use nix::unistd::{self, getpgid, getpgrp};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;

@@ -10,6 +10,7 @@ use std::process::{ChildStdin, ExitStatus, Stdio};
 use std::task::Poll;
 use std::time::Duration;
 
+use chitchat_admin::__internal::format_duration;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{self, SignalKind};
@@ -153,7 +154,7 @@ impl<'a> Handler<'a> {
             never = lend_terminal => match never {},
         };
         if ended.is_err() {
-            let limit = humantime::format_duration(self.timeout);
+            let limit = format_duration(self.timeout);
             output::notice(&format!(
                 "killed {program:?} after {limit}; raise --exec-timeout if it needs longer"
             ));
