@@ -21,32 +21,20 @@ mod error_response;
 pub mod headers;
 mod health;
 mod key_store;
+mod leases;
 #[cfg(test)]
 mod openapi;
 mod routes;
 mod serving;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
-use axum::http::StatusCode;
-use axum::middleware::{from_fn_with_state, map_response};
-use axum::routing::{get, post, put};
-use chitchat::__internal::restart_on_panic;
 use chitchat::ChitchatHandle;
-use tokio::sync::watch::Sender;
-use tower_http::timeout::TimeoutLayer;
 
 pub use access::Access;
 use health::Checkup;
 pub use key_store::KeyStore;
-use routes::monitor::Records;
-use routes::view::View;
-use routes::{
-    broadcasts, control, keys, monitor, nodes, page, probe, prometheus, transfers, watch,
-};
 pub use serving::{serve, serve_on_own_thread};
 
 /// For the agent, which is released together with this crate. Not part of the API.
@@ -54,9 +42,6 @@ pub use serving::{serve, serve_on_own_thread};
 pub mod __internal {
     pub use crate::duration::{format_duration, parse_duration};
 }
-
-/// Time limit for requests that change state, including their body.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Read-only routes that show the members, but no keys.
 ///
@@ -134,39 +119,7 @@ impl Admin {
     ///
     /// If called outside a tokio runtime.
     pub fn router(&self, access: Access) -> Router {
-        let access = Arc::new(access);
-        let view = Arc::new(View {
-            node: self.0.node.clone(),
-            access: Arc::clone(&access),
-            checkup: Arc::clone(&self.0),
-            records: Sender::new(Records::new()),
-            monitored: Arc::default(),
-        });
-        let weak = Arc::downgrade(&view);
-        tokio::spawn(restart_on_panic("recording events", move || monitor::run(weak.clone())));
-        Router::new()
-            .route("/", get(page::page))
-            .route("/v1/nodes", get(nodes::all))
-            .route("/v1/nodes/{node_id}", get(nodes::one))
-            .route("/v1/self", get(nodes::own))
-            .route("/v1/watch", get(watch::watch))
-            .route("/v1/broadcasts/{*topic}", get(broadcasts::follow))
-            .route("/v1/condition", get(probe::condition))
-            .route("/v1/stats", get(nodes::stats))
-            .route("/v1/transfers", get(transfers::all))
-            .route("/v1/seeds", get(nodes::seeds))
-            .route("/v1/targets", get(prometheus::targets))
-            .route("/metrics", get(prometheus::metrics))
-            .route("/openapi.json", get(page::openapi))
-            .layer((
-                from_fn_with_state(access, access::guard),
-                map_response(error_response::as_json),
-            ))
-            // Probes show nothing of the cluster, and their clients use any name. HAProxy checks
-            // with OPTIONS by default.
-            .route("/live", get(probe::live).options(probe::live))
-            .route("/ready", get(probe::ready).options(probe::ready))
-            .with_state(view)
+        routes::read_only(&self.0, access)
     }
 
     /// See [`control_router`], and its warning. Changes of keys go through the store, if any.
@@ -177,23 +130,6 @@ impl Admin {
     /// Like [`control_router`](Self::control_router), but also accepts the
     /// [host names](Access::http_hosts) of `access`. Its other settings do not restrict these routes.
     pub fn control_router_for(&self, access: Access) -> Router {
-        Router::new()
-            .route("/v1/forget/{node_id}", post(control::forget))
-            .route("/v1/leave", post(control::leave))
-            .with_state(self.0.node.clone())
-            .route("/v1/broadcasts/{*topic}", post(broadcasts::send))
-            .route("/v1/keys", post(keys::change))
-            .route("/v1/keys/{*key}", put(keys::set).delete(keys::delete))
-            .layer((
-                TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT),
-                DefaultBodyLimit::max(api::MAX_BODY_LEN),
-            ))
-            // It reads no body, and waits for as long as the system's resolver does.
-            .route("/v1/join", post(control::join).with_state(self.0.node.clone()))
-            .layer((
-                from_fn_with_state(Arc::new(access), access::guard),
-                map_response(error_response::as_json),
-            ))
-            .with_state(Arc::clone(&self.0))
+        routes::control(&self.0, access)
     }
 }

@@ -22,7 +22,7 @@ use self::facts::Facts;
 use crate::api::{NodeCondition, ProblemKind};
 use crate::health::rejections::Rejections;
 use crate::key_store::KeyStore;
-use crate::routes::leases::Leases;
+use crate::leases::Leases;
 
 /// How often a waiting client checks whether only states beyond the limits are missing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use crate::duration::parse_duration;
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
 use crate::key_store::KeyStore;
-use crate::routes::leases::{Holder, Leases, Outcome, Refusal};
+use crate::leases::{Holder, Leases, Outcome, Refusal};
 use crate::routes::query::Parameters;
 
 /// Maximum number of keys in one request. A store may need a write to the disk for each.
