@@ -80,12 +80,6 @@ impl Access {
         self
     }
 
-    /// Applies the checks of `Host` and `Origin` to the agent's own routes.
-    #[doc(hidden)]
-    pub fn protect(self, routes: Router) -> Router {
-        routes.layer(from_fn_with_state(Arc::new(self), guard))
-    }
-
     pub(crate) fn shows(&self, key: &str) -> bool {
         match &self.keys {
             Shown::These(shown) => shown.contains(key),
@@ -212,6 +206,11 @@ fn has_placeholder_host(request: &Request) -> bool {
     request.extensions().get::<OnUnixSocket>().is_some()
         && !headers.contains_key(ORIGIN)
         && headers.get(HOST).is_some_and(|host| host.to_str().is_ok_and(is_placeholder))
+}
+
+/// Applies the checks of `Host` and `Origin` to the agent's own routes.
+pub fn protect(routes: Router, access: Access) -> Router {
+    routes.layer(from_fn_with_state(Arc::new(access), guard))
 }
 
 /// Rejects requests that pages of other servers make a browser send.

@@ -1,5 +1,4 @@
-//! Request headers that the agent's commands send. They are not part of the API. Earlier agents
-//! ignore them, whereas they would reject a query parameter.
+//! Request headers that the agent's commands send. They are not part of the API.
 
 use std::str::FromStr;
 
@@ -11,6 +10,10 @@ pub const MAX_VALUE_LEN: &str = "chitchat-max-value-len";
 /// The random number of a client that renews or deletes a key. The key stays while another
 /// holder has a lease.
 pub const HOLDER: &str = "chitchat-holder";
+
+/// How many milliseconds ago that holder has started. If a key has several, the newest one's value
+/// takes precedence.
+pub const HELD_FOR: &str = "chitchat-held-for";
 
 pub(crate) fn number<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
     headers.get(name)?.to_str().ok()?.parse().ok()

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// Stores the keys that clients of a [`control_router_with`](crate::control_router_with) write.
+/// Stores the keys that clients of a [control router](crate::Admin::control_router) write.
 pub trait KeyStore: Send + Sync {
     /// Stores one change. `value` is `None` if the key is deleted or gets a time to live. This runs
     /// on a thread that may block, and is not cancelled if the client disconnects.

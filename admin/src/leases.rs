@@ -14,8 +14,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::api::HELD_FOR_HEADER;
-use crate::headers::{HOLDER, number};
+use crate::headers::{HELD_FOR, HOLDER, number};
 
 /// A lease is overdue after this share of its time to live. Holders renew after each third, so that
 /// tolerates a late renewal, and still lets another holder take over before the key expires.
@@ -40,7 +39,7 @@ pub(crate) struct Holder {
 impl Holder {
     /// `None` if the request does not come from a holder.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Holder> {
-        let held_for = Duration::from_millis(number(headers, HELD_FOR_HEADER).unwrap_or(0));
+        let held_for = Duration::from_millis(number(headers, HELD_FOR).unwrap_or(0));
         let now = Instant::now();
         let since = now.checked_sub(held_for).unwrap_or(now);
         Some(Holder { number: number(headers, HOLDER)?, since, runtime: Handle::current() })

@@ -17,8 +17,7 @@ mod access;
 pub mod api;
 mod duration;
 mod error_response;
-#[doc(hidden)]
-pub mod headers;
+mod headers;
 mod health;
 mod key_store;
 mod leases;
@@ -40,7 +39,9 @@ pub use serving::{serve, serve_on_own_thread};
 /// For the agent, which is released together with this crate. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
+    pub use crate::access::protect;
     pub use crate::duration::{format_duration, parse_duration};
+    pub use crate::headers::{HELD_FOR, HOLDER, MAX_VALUE_LEN};
 }
 
 /// Read-only routes that show the members, but no keys.
@@ -69,8 +70,8 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
 /// leave, and remove dead nodes from the cluster.
 ///
 /// There is no authentication. Never serve them over TCP. Use a Unix socket, and control access
-/// with its permissions. For remote access, use `ssh` or `kubectl exec`. To allow further host
-/// names, use [`Admin::control_router_for`].
+/// with its permissions. For remote access, use `ssh` or `kubectl exec`. To store keys, or to
+/// allow further host names, use [`Admin::control_router`].
 ///
 /// ```no_run
 /// # #[cfg(unix)]
@@ -84,13 +85,7 @@ pub fn router_with(node: ChitchatHandle, access: Access) -> Router {
 /// # }
 /// ```
 pub fn control_router(node: ChitchatHandle) -> Router {
-    Admin::new(node, None).control_router()
-}
-
-/// Like [`control_router`], but each change of a key goes through `store` before it is
-/// acknowledged.
-pub fn control_router_with(node: ChitchatHandle, store: Arc<dyn KeyStore>) -> Router {
-    Admin::new(node, Some(store)).control_router()
+    Admin::new(node, None).control_router(Access::default())
 }
 
 /// The routes of one node, which share one verdict on its condition. Use it instead of the
@@ -123,13 +118,9 @@ impl Admin {
     }
 
     /// See [`control_router`], and its warning. Changes of keys go through the store, if any.
-    pub fn control_router(&self) -> Router {
-        self.control_router_for(Access::default())
-    }
-
-    /// Like [`control_router`](Self::control_router), but also accepts the
-    /// [host names](Access::http_hosts) of `access`. Its other settings do not restrict these routes.
-    pub fn control_router_for(&self, access: Access) -> Router {
+    ///
+    /// Of `access`, only the [host names](Access::http_hosts) apply to these routes.
+    pub fn control_router(&self, access: Access) -> Router {
         routes::control(&self.0, access)
     }
 }

@@ -55,9 +55,6 @@ pub const METRICS_PORT: &str = "metrics-port";
 /// The key with the IP address that belongs to [`METRICS_PORT`]. Without it, that is the member's
 /// first advertised address.
 pub const METRICS_IP: &str = "metrics-ip";
-/// The request header in which `chitchat hold` says how many milliseconds ago it has started. If a
-/// key has several holders, the newest one's value takes precedence.
-pub const HELD_FOR_HEADER: &str = "chitchat-held-for";
 /// Maximum length of a request body, in bytes. No transport of chitchat carries longer values.
 pub const MAX_BODY_LEN: usize = 16 << 20;
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use axum::http::{Method, StatusCode};
 use axum::{Json, Router};
 use chitchat::ChitchatHandle;
+use chitchat_admin::__internal::protect;
 use chitchat_admin::api::{METRICS_IP, METRICS_PORT};
 use chitchat_admin::{Access, Admin, serve, serve_on_own_thread};
 use serde_json::{Value, json};
@@ -89,8 +90,8 @@ impl Listeners {
         };
 
         let mut servers = JoinSet::new();
-        let control = admin.control_router_for(full_access(config));
-        let private = full_access(config).protect(private);
+        let control = admin.control_router(full_access(config));
+        let private = protect(private, full_access(config));
         let all = admin.router(full_access(config)).merge(control).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
 

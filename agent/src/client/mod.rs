@@ -64,7 +64,7 @@ impl Client {
         Client { target: target.or_configured(), headers: HeaderMap::new() }
     }
 
-    /// Adds one of [`chitchat_admin::headers`] to each request.
+    /// Adds a header to each request.
     pub(crate) fn with_header(mut self, name: &'static str, value: u64) -> Client {
         self.headers.insert(name, value.into());
         self

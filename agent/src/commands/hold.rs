@@ -9,8 +9,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use chitchat_admin::api::{HELD_FOR_HEADER, Node, WriteResult};
-use chitchat_admin::headers::HOLDER;
+use chitchat_admin::__internal::{HELD_FOR, HOLDER};
+use chitchat_admin::api::{Node, WriteResult};
 use clap::Args;
 use hyper::Method;
 use rustix::process::{Pid, Signal};
@@ -199,7 +199,7 @@ impl Lease {
         self.socket = self.client.socket_id();
 
         let held_for = self.held_since.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
-        let client = self.client.clone().with_header(HELD_FOR_HEADER, held_for);
+        let client = self.client.clone().with_header(HELD_FOR, held_for);
         let written: WriteResult =
             client.request(Method::PUT, &self.set_path, self.value.clone()).await?;
         self.report_superseded(written.held);

@@ -5,8 +5,8 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, SystemTime};
 
 use chitchat::Stats;
+use chitchat_admin::__internal::MAX_VALUE_LEN;
 use chitchat_admin::api::{Health, Node, NodeCondition, Nodes, Status};
-use chitchat_admin::headers::MAX_VALUE_LEN;
 use clap::Args;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};

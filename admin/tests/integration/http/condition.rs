@@ -17,7 +17,7 @@ use crate::http::common::{ask, get, spawn};
 
 fn app(node: &ChitchatHandle) -> Router {
     let admin = Admin::new(node.clone(), None);
-    admin.router(Access::default()).merge(admin.control_router())
+    admin.router(Access::default()).merge(admin.control_router(Access::default()))
 }
 
 /// The node `b`, whose seed is `a`.

@@ -11,7 +11,7 @@ use axum::http::{Request, StatusCode};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{KeysChanged, Left, WriteResult};
-use chitchat_admin::{KeyStore, control_router, control_router_with, router};
+use chitchat_admin::{Access, Admin, KeyStore, control_router, router};
 use serde_json::json;
 use tower::ServiceExt as _;
 
@@ -292,7 +292,7 @@ impl KeyStore for Store {
 async fn a_key_changes_only_if_both_the_store_and_the_node_accept_it() {
     let [a, _b] = cluster().await;
     let store = Arc::new(Store::default());
-    let app = control_router_with(a.clone(), store.clone());
+    let app = Admin::new(a.clone(), Some(store.clone())).control_router(Access::default());
 
     for (method, uri, body, expected) in [
         ("PUT", "/v1/keys/zone", "a", StatusCode::OK),

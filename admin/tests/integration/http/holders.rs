@@ -7,9 +7,8 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use chitchat::ChitchatHandle;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::api::HELD_FOR_HEADER;
+use chitchat_admin::__internal::{HELD_FOR, HOLDER};
 use chitchat_admin::control_router;
-use chitchat_admin::headers::HOLDER;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
@@ -44,7 +43,7 @@ impl Holder {
 
     async fn send(&self, app: &Router, method: &str, uri: &str) -> Value {
         let request = Request::builder().method(method).uri(uri).header(HOLDER, self.number);
-        let request = request.header(HELD_FOR_HEADER, self.since.elapsed().as_millis() as u64);
+        let request = request.header(HELD_FOR, self.since.elapsed().as_millis() as u64);
         let request = request.body(Body::from(self.value)).expect("a request");
 
         let response = app.clone().oneshot(request).await.expect("a response");
