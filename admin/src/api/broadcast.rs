@@ -33,13 +33,10 @@ pub struct Broadcast {
     /// Milliseconds until it expires; 0 if it has expired while it waited for the client.
     pub time_left_ms: u64,
     /// Milliseconds since it was sent, without its time in transit.
-    #[serde(default)]
     pub age_ms: u64,
     /// Whether the client has already had a newer broadcast.
-    #[serde(default)]
     pub late: bool,
     /// How many broadcasts were dropped just before this one, because the client read too slowly.
-    #[serde(default)]
     pub missed: u64,
 }
 

@@ -74,11 +74,10 @@ pub enum ProblemKind {
     /// It cannot store keys.
     Storage,
     /// It has lost contact with all its peers, and not all of them have left.
-    Isolated = 10,
+    Isolated,
     /// Its own certificate has expired.
-    Expired = 11,
+    Expired,
     /// A kind unknown to this version of the library.
-    // serde needs it last, and it keeps the number with which it was released.
     #[serde(other)]
-    Other = 9,
+    Other,
 }

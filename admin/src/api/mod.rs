@@ -81,9 +81,8 @@ pub struct Nodes {
     /// The responding member.
     pub self_node_id: String,
     /// Whether the responding member has caught up with its cluster since it started. Until then,
-    /// nodes may be missing. Absent before version 0.1.13.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    caught_up: Option<bool>,
+    /// nodes may be missing.
+    pub caught_up: bool,
     /// The selected nodes, ordered by id.
     pub nodes: Vec<Node>,
 }
@@ -216,10 +215,8 @@ pub struct Health {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_ms: Option<f64>,
     /// Bytes that the responding member has sent to it, without the transport's overhead.
-    #[serde(default)]
     pub bytes_sent: u64,
     /// Bytes that the responding member has received from it.
-    #[serde(default)]
     pub bytes_received: u64,
 }
 
@@ -436,13 +433,11 @@ pub struct WriteResult {
     /// The version of the write. `None` if nothing changed, because the key already had this value
     /// or did not exist.
     pub version: Option<u64>,
-    /// The member's generation. Absent before version 0.1.15.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub generation_id: Option<u64>,
+    /// The member's generation.
+    pub generation_id: u64,
     /// The member's latest version, even if nothing changed. Another member has the write once it
-    /// shows the same `generation_id` and at least this `max_version`. Absent before version 0.1.15.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_version: Option<u64>,
+    /// shows the same `generation_id` and at least this `max_version`.
+    pub max_version: u64,
     /// Only for `chitchat hold`: whether the key has the value of another holder.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
@@ -476,13 +471,11 @@ pub struct KeyChanges {
 pub struct KeysChanged {
     /// How many keys have changed.
     pub changed: u64,
-    /// The member's generation. Absent before version 0.1.15.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub generation_id: Option<u64>,
+    /// The member's generation.
+    pub generation_id: u64,
     /// The member's latest version, even if nothing changed. Another member has the changes once it
-    /// shows the same `generation_id` and at least this `max_version`. Absent before version 0.1.15.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_version: Option<u64>,
+    /// shows the same `generation_id` and at least this `max_version`.
+    pub max_version: u64,
     /// The problem for which no other member gets the changes for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<ProblemKind>,

@@ -142,14 +142,25 @@ async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, Er
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {
     let Outcome { version, is_held: held } = write(checkup, change).await?;
-    let (generation_id, max_version) = log_position(&checkup.node).unzip();
+    let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
     Ok(Json(WriteResult { version, generation_id, max_version, held, held_back }))
 }
 
-/// Returns the node's generation and its latest version, which includes all completed writes.
-fn log_position(node: &ChitchatHandle) -> Option<(u64, u64)> {
-    node.snapshot().self_state().map(|own| (own.id().generation_id, own.max_version()))
+/// The end of the node's log, which includes all completed writes.
+struct LogPosition {
+    generation_id: u64,
+    max_version: u64,
+}
+
+impl LogPosition {
+    fn of(node: &ChitchatHandle) -> LogPosition {
+        let snapshot = node.snapshot();
+        LogPosition {
+            generation_id: snapshot.self_id().generation_id,
+            max_version: snapshot.self_state().map_or(0, |own| own.max_version()),
+        }
+    }
 }
 
 /// `PUT /v1/keys/{key}?ttl=30s`
@@ -189,7 +200,7 @@ pub(crate) async fn change(
     let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
 
     let changed = write(&checkup, Several { changes, ttl }).await?;
-    let (generation_id, max_version) = log_position(&checkup.node).unzip();
+    let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
     Ok(Json(KeysChanged { changed, generation_id, max_version, held_back }))
 }

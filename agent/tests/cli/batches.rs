@@ -53,7 +53,7 @@ fn a_batch_that_is_cut_off_is_discarded() {
 fn blank_lines_that_keep_a_stream_alive_are_skipped() {
     const BROADCAST: &str = concat!(
         r#"{"topic":"t","text":"v1","node_id":"a","generation_id":1,"id":"1","#,
-        r#""time_left_ms":1,"age_ms":0}"#
+        r#""time_left_ms":1,"age_ms":0,"late":false,"missed":0}"#
     );
     for (flag, url) in [
         ("--no-wait", slow_server(&[&[HEAD, "", KEY]])),

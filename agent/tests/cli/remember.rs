@@ -53,7 +53,7 @@ pub(crate) fn version(number: u64, age_ms: u64) -> Value {
     json!({
         "topic": "t", "text": format!("v{number}"), "node_id": format!("n{number}"),
         "generation_id": 1, "id": format!("00000000000000ff-27000000000{number}3600000"),
-        "time_left_ms": 1, "age_ms": age_ms,
+        "time_left_ms": 1, "age_ms": age_ms, "late": false, "missed": 0,
     })
 }
 

@@ -133,6 +133,7 @@ async fn pictures_of_a_cluster_with_trouble() {
         let silent = json!({
             "searcher-1": {
                 "phi": 6.2, "silence_ms": 2_400, "tolerated_silence_ms": 3_100, "heartbeat": 9,
+                "bytes_sent": 0, "bytes_received": 0,
             },
         });
         let mut traffic = traffic(0, 120 * 5_600, rejected);
