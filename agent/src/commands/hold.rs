@@ -42,9 +42,11 @@ const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
 /// Run a command, and keep a key set for as long as it runs.
 ///
 /// The key is renewed while the command runs, even across agent restarts, and is deleted when the
-/// command exits. If `hold` itself is killed, the key expires. `hold` forwards signals to the
-/// command and exits with the command's exit code. On Linux, a signal that stops the command also
-/// reaches the processes that outlive it.
+/// command exits. If `hold` itself is killed, the key expires.
+///
+/// `hold` forwards signals to the command. On Linux, a signal that stops the command also reaches
+/// the processes that outlive it. `hold` exits with the command's exit code, with 127 if the command
+/// does not exist, or with 126 if it cannot start.
 #[derive(Args)]
 #[command(
     after_help = "Example:\n  chitchat hold service/web 10.0.0.7:8080 -- ./server --port 8080"
