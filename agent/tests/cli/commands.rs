@@ -173,7 +173,9 @@ fn over_http_nothing_can_be_changed_and_only_chosen_keys_are_read() {
     assert_eq!(agent.run_over_http(&["get", "metrics-port"]).success(), "7281\n");
     // The key exists, so this must not have the exit code for missing ones.
     let error = agent.run_over_http(&["get", "secret"]).failure(1);
-    assert!(error.contains("--url"), "{error}");
+    assert!(error.contains("hidden"), "{error}");
+    let error = agent.run_over_http(&["watch", "secret"]).failure(1);
+    assert!(error.contains("hidden"), "{error}");
     let error = agent.run_over_http(&["set", "role", "z"]).failure(1);
     assert!(error.contains("read-only"), "{error}");
     // Other clients read the reason too.

@@ -74,7 +74,10 @@ impl Member {
     }
 
     fn members(&self) -> Vec<Value> {
-        self.run(&["members", "--json"]).json()["nodes"].as_array().expect("a list").clone()
+        self.run(&["members", "--json", "--no-wait"]).json()["nodes"]
+            .as_array()
+            .expect("a list")
+            .clone()
     }
 
     fn certificate_of(&self, id: &str) -> Value {
