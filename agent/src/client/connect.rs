@@ -183,7 +183,7 @@ impl Target {
         let name = self.name();
         if self.url.is_none() && error.kind() == ErrorKind::PermissionDenied {
             return Failure::not_permitted(format!(
-                "permission denied for {name}; use sudo, or join the socket's group"
+                "permission denied for {name}; use sudo, or join the socket's group if it has access"
             ));
         }
         let start = self.start_command();
