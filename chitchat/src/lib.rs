@@ -321,7 +321,3 @@ pub use chitchat_transport_tcp as tcp;
 pub use chitchat_transport_tcp::tunnel;
 #[cfg(feature = "udp")]
 pub use chitchat_transport_udp as udp;
-
-/// The former name of `Watcher`.
-#[deprecated(note = "use `Watcher`")]
-pub type LiveNodesWatcher = Watcher;

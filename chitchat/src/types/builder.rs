@@ -325,12 +325,6 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// The former name of [`reject_future_generations`](Self::reject_future_generations).
-    #[deprecated(note = "use `reject_future_generations`")]
-    pub fn refuse_future_generations(self, refuse: bool) -> Self {
-        self.reject_future_generations(refuse)
-    }
-
     /// Sets the limits on the number of members, the size of states, and buffers.
     ///
     /// Use the same limits on all nodes. Default: [`Limits::default`].

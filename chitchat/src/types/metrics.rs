@@ -140,37 +140,6 @@ metrics! {
     BROADCAST_ROOM_BYTES: Gauge, Bytes, "chitchat_broadcast_room_bytes" by "purpose";
 }
 
-/// The name of [`GOSSIP_ROUNDS`].
-#[deprecated(note = "use `GOSSIP_ROUNDS.name`")]
-pub const ROUNDS: &str = GOSSIP_ROUNDS.name;
-/// The name of [`MESSAGE_BYTES`].
-#[deprecated(note = "use `MESSAGE_BYTES.name`")]
-pub const BYTES: &str = MESSAGE_BYTES.name;
-/// The name of [`REJECTED`].
-#[deprecated(note = "use `REJECTED.name`")]
-pub const REFUSED: &str = REJECTED.name;
-/// The name of [`VERSION_RENEGOTIATIONS`].
-#[deprecated(note = "use `VERSION_RENEGOTIATIONS.name`")]
-pub const RENEGOTIATED: &str = VERSION_RENEGOTIATIONS.name;
-/// The name of [`MESSAGES_DROPPED`].
-#[deprecated(note = "use `MESSAGES_DROPPED.name`")]
-pub const DROPPED: &str = MESSAGES_DROPPED.name;
-/// The name of [`TRANSPORT_FAILURES`].
-#[deprecated(note = "use `TRANSPORT_FAILURES.name`")]
-pub const FAILURES: &str = TRANSPORT_FAILURES.name;
-/// The name of [`IDENTITIES_REJECTED`].
-#[deprecated(note = "use `IDENTITIES_REJECTED.name`")]
-pub const IDENTITIES_REFUSED: &str = IDENTITIES_REJECTED.name;
-/// The name of [`CERTIFICATE_EXPIRY`].
-#[deprecated(note = "use `CERTIFICATE_EXPIRY.name`")]
-pub const CREDENTIALS_EXPIRE: &str = CERTIFICATE_EXPIRY.name;
-/// The name of [`TRANSPORT_REPORTS`].
-#[deprecated(note = "use `TRANSPORT_REPORTS.name`")]
-pub const REPORTS: &str = TRANSPORT_REPORTS.name;
-/// The name of [`EVENTS_MISSED`].
-#[deprecated(note = "use `EVENTS_MISSED.name`")]
-pub const MISSED: &str = EVENTS_MISSED.name;
-
 impl Metric {
     /// Returns the unit of the values: `bytes`, `seconds`, or `count` for plain numbers.
     #[must_use]

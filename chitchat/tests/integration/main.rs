@@ -7,7 +7,6 @@ mod broadcast;
 mod common;
 mod config;
 mod discovery;
-mod former_names;
 mod large_changes;
 mod layers;
 mod lifecycle;
