@@ -78,13 +78,10 @@ pub struct NodeState {
     /// and keys that are reserved for the protocol.
     #[serde(rename = "key_values", serialize_with = "key_values")]
     pub(crate) entries: SortedMap<VersionedValue>,
-    /// Times to live in milliseconds, by version.
-    #[serde(skip)]
-    pub(crate) ttls_ms: SortedMap<u64, u64>,
     /// The number of readable keys, once it has been counted.
     #[serde(skip)]
     pub(crate) key_count: OnceLock<usize>,
-    /// Receives the maps when the state is dropped, so that large ones are freed incrementally.
+    /// Receives the entries when the state is dropped, so that a large map is freed incrementally.
     #[serde(skip)]
     pub(crate) bin: Bin,
 }
@@ -92,7 +89,6 @@ pub struct NodeState {
 impl Drop for NodeState {
     fn drop(&mut self) {
         self.bin.take(&mut self.entries);
-        self.bin.take(&mut self.ttls_ms);
     }
 }
 
@@ -182,13 +178,6 @@ impl NodeState {
     pub fn get_versioned(&self, key: &str) -> Option<&VersionedValue> {
         let entry = self.entries.get(key)?;
         (entry.is_readable() && !Self::is_reserved(key)).then_some(entry)
-    }
-
-    /// Returns the time to live with which the owner wrote an entry of this state. Not part of the
-    /// API.
-    #[doc(hidden)]
-    pub fn ttl_of(&self, entry: &VersionedValue) -> Option<Duration> {
-        self.ttls_ms.find(&entry.version()).copied().map(Duration::from_millis)
     }
 
     /// Returns all keys and values, in key order, except those of broadcasts.

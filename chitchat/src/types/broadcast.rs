@@ -30,9 +30,7 @@ pub struct Broadcast {
     pub time_left: Duration,
     /// The time between sending the broadcast and the stream returning it.
     ///
-    /// This excludes the time in transit, and does not depend on wall clocks. If the sender runs
-    /// 0.1.2, relaying resets the age.
-    #[serde(default)]
+    /// This excludes the time in transit, and does not depend on wall clocks.
     pub age: Duration,
     /// Whether the stream has already returned a newer broadcast.
     ///
@@ -42,11 +40,9 @@ pub struct Broadcast {
     /// Of two broadcasts whose [ages](Self::age) differ by more than 3 s, the younger is the newer.
     /// Within 3 s, a broadcast is newer than all that its sender had received, and otherwise the
     /// senders' wall clocks decide. Readers may disagree if the two measures contradict each other,
-    /// after a wrong clock, a burst, or more than 3 s in transit; and if a sender runs 0.1.3 or earlier.
-    #[serde(default)]
+    /// after a wrong clock, a burst, or more than 3 s in transit.
     pub is_late: bool,
     /// The number of broadcasts dropped just before this one, because the reader's queue was full.
-    #[serde(default)]
     pub missed: u64,
 }
 

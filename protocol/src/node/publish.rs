@@ -92,7 +92,6 @@ impl View<'_> {
             max_version: own.log.version(),
             last_gc_version: own.log.watermark(),
             entries: own.log.state().map().clone(),
-            ttls_ms: own.log.state().store().ttls_ms().clone(),
             key_count: OnceLock::new(),
             bin,
         }
@@ -111,7 +110,6 @@ fn member_state(node_id: &NodeId, member: &Member, bin: Bin) -> NodeState {
         max_version: head.version,
         last_gc_version: head.watermark,
         entries: member.copy.map().clone(),
-        ttls_ms: member.copy.store().ttls_ms().clone(),
         key_count: OnceLock::new(),
         bin,
     }

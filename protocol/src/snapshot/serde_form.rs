@@ -76,7 +76,6 @@ impl TryFrom<UncheckedNode> for NodeState {
             max_version: node.max_version,
             last_gc_version: node.last_gc_version,
             entries: node.key_values,
-            ttls_ms: SortedMap::default(),
             key_count: OnceLock::new(),
             bin: Bin::default(),
         })

@@ -51,7 +51,7 @@ impl Backlog {
             && let Some(age_ms) = wall_clock_ms().checked_sub(*sent_at_ms)
         {
             let sent_at = Timestamp::ZERO - Duration::from_millis(age_ms);
-            queue.record_delivered(&position(node_id, id, None, sent_at));
+            queue.record_delivered(&position(node_id, id, sent_at));
         }
         Backlog {
             start: Instant::now(),
@@ -88,7 +88,8 @@ impl Backlog {
     pub(super) fn note_oldest(&mut self) -> Result<bool, Failure> {
         let Some(oldest) = self.queue.peek() else { return Ok(false) };
         let age = self.now().since(oldest.position.sent_at);
-        let newest = self.queue.is_newest(&oldest.position).then(|| Newest {
+        let is_newest = !self.queue.is_late(&oldest.position);
+        let newest = is_newest.then(|| Newest {
             node_id: oldest.broadcast.node_id.clone(),
             id: oldest.broadcast.id.clone(),
             sent_at_ms: wall_clock_ms().saturating_sub(milliseconds(age)),
@@ -113,8 +114,8 @@ impl Backlog {
     /// An age lacks the time that its line has waited in the socket. That must not reverse what the
     /// agent has found, so the estimate stays on the agent's side of the newest broadcast.
     fn place(&mut self, broadcast: &Broadcast) -> Position {
-        let Broadcast { node_id, id, relay, .. } = broadcast;
-        let mut position = position(node_id, id, relay.as_deref(), self.sent_by_age(broadcast));
+        let Broadcast { node_id, id, .. } = broadcast;
+        let mut position = position(node_id, id, self.sent_by_age(broadcast));
         match &self.newest_of_connection {
             Some(newest) if broadcast.late => {
                 position.place_before(newest);
@@ -137,8 +138,8 @@ impl Backlog {
 }
 
 /// An id of an unknown form counts as one without a stamp.
-fn position(sender: &str, id: &str, relay: Option<&str>, sent_at: Timestamp) -> Position {
-    Position::new(sender, Id::parse(id).unwrap_or_default(), relay, sent_at)
+fn position(sender: &str, id: &str, sent_at: Timestamp) -> Position {
+    Position::new(sender, Id::parse(id).unwrap_or_default(), sent_at)
 }
 
 fn wall_clock_ms() -> u64 {

@@ -42,10 +42,9 @@ impl Arrival {
         let relay = key.starts_with(RELAYED_PREFIX).then(|| owner_id.clone());
 
         // The deadline minus the original time to live gives the time of sending, without any wall
-        // clock. Senders on 0.1.2 do not include the time to live, so fall back to the key's.
-        let ttl = record.id().ttl().or_else(|| owner.ttl_of(entry))?;
-        let sent_at = (deadline - ttl).min(now);
-        let position = Position::new(record.sender, record.id(), relay.as_deref(), sent_at);
+        // clock. The keys of `chitchat-compat` are relayed without one, and count as just sent.
+        let sent_at = record.id().ttl().map_or(now, |ttl| (deadline - ttl).min(now));
+        let position = Position::new(record.sender, record.id(), sent_at);
 
         let arrival = Arrival { value: Arc::clone(value), position, relay, deadline };
         Some((arrival, record.topic))

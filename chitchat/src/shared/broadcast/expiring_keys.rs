@@ -3,7 +3,7 @@
 //! In chitchat 0.13, such keys outlive a restart of their owner, whereas here a restart replaces
 //! the whole state. To emulate 0.13, peers convert each expiring key of the replaced (*lost*) state
 //! into a broadcast and relay it, and `chitchat-compat` reads it back from its topic. The owner
-//! writes nothing extra, so this also works for owners on earlier releases.
+//! writes nothing extra.
 //!
 //! A *run* is one process of a node, from its start until it stops.
 
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_is_that_of_released_nodes() {
+    fn the_format_is_fixed() {
         let text = "7 10.0.0.1:7280\n9 4\né\nkv\nw";
         let key = RelayedKey { run: "7 10.0.0.1:7280", version: 9, key: "é\nk", value: "v\nw" };
         assert_eq!((&*key.text(), RelayedKey::parse(text)), (text, Some(key)));

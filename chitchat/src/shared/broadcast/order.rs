@@ -41,24 +41,20 @@ pub(super) struct Run {
 pub struct Position {
     pub(super) run: Run,
     pub(super) id: Id,
-    /// `None` if the sender runs 0.1.3 or earlier, or if its stamp is out of range.
+    /// `None` if the id has no stamp, or one that is out of range.
     pub(super) stamp: Option<u64>,
     /// The estimated time of sending, on the reader's clock. With honest nodes, it is never early.
     pub sent_at: Timestamp,
-    /// Whether `sent_at` is the time of sending. For a relayed broadcast from a sender on 0.1.2,
-    /// only the time of relaying is known.
-    pub(super) is_dated: bool,
 }
 
 impl Position {
     /// Creates the position of a broadcast whose estimated time of sending is `sent_at`.
-    pub fn new(sender: &str, id: Id, relay: Option<&str>, sent_at: Timestamp) -> Position {
+    pub fn new(sender: &str, id: Id, sent_at: Timestamp) -> Position {
         Position {
             run: Run { sender: sender.into(), boot: id.boot },
             id,
             stamp: id.stamp().filter(|stamp| stamp::is_in_range(*stamp)),
             sent_at,
-            is_dated: id.ttl().is_some() || relay.is_none(),
         }
     }
 

@@ -52,8 +52,7 @@ struct Key {
 #[derive(Debug, Default)]
 struct Heads {
     by_stamp: BTreeSet<(u64, Run)>,
-    /// Heads with an unknown time of sending come first: they were relayed, so their run is over.
-    by_age: BTreeSet<(Option<Timestamp>, Run)>,
+    by_age: BTreeSet<(Timestamp, Run)>,
 }
 
 impl Heads {
@@ -71,8 +70,8 @@ impl Heads {
         self.by_age.remove(&Heads::age_key(head));
     }
 
-    fn age_key(head: &Position) -> (Option<Timestamp>, Run) {
-        (head.is_dated.then_some(head.sent_at), head.run.clone())
+    fn age_key(head: &Position) -> (Timestamp, Run) {
+        (head.sent_at, head.run.clone())
     }
 }
 
@@ -138,14 +137,9 @@ impl<T: Queued> Queue<T> {
         Some(Delivery { item, is_late, missed: std::mem::take(&mut self.missed) })
     }
 
-    /// Returns whether a broadcast would become the newest one delivered.
-    pub fn is_newest(&self, position: &Position) -> bool {
-        position.is_dated && !self.is_late(position)
-    }
-
     /// Records that the reader has received a broadcast, which makes older ones late.
     pub fn record_delivered(&mut self, position: &Position) {
-        if self.is_newest(position) {
+        if !self.is_late(position) {
             self.newest = Some(position.clone());
         }
     }
@@ -164,7 +158,8 @@ impl<T: Queued> Queue<T> {
         }
     }
 
-    fn is_late(&self, position: &Position) -> bool {
+    /// Returns whether a newer broadcast has been delivered.
+    pub fn is_late(&self, position: &Position) -> bool {
         self.newest.as_ref().is_some_and(|newest| position.is_older_than(newest))
     }
 
@@ -177,8 +172,7 @@ impl<T: Queued> Queue<T> {
         let (_, run) = self.heads.by_age.first()?;
         let (key, by_age) = head_of(&self.waiting, run)?;
 
-        if by_age.position().is_dated
-            && let Some((_, run)) = self.heads.by_stamp.first()
+        if let Some((_, run)) = self.heads.by_stamp.first()
             && let Some((key, by_stamp)) = head_of(&self.waiting, run)
             && by_stamp.position().is_older_than(by_age.position())
         {

@@ -8,10 +8,10 @@
 //! broadcasts of a restarted node, copies the value unchanged. Two broadcasts are duplicates only
 //! if their whole values are equal, so forging a header cannot make readers skip the real text.
 //!
-//! Nodes of 0.1.2 accept no further field, so `SEQUENCE` packs two numbers: it is 10^18 + stamp ×
-//! 10^7 + the time to live in milliseconds. The [stamp](super::stamp) is a logical timestamp that
+//! Readers accept no further field, so `SEQUENCE` packs two numbers: it is 10^18 + stamp × 10^7 +
+//! the time to live in milliseconds. The [stamp](super::stamp) is a logical timestamp that
 //! determines the order. The original time to live, minus the time that remains, gives the age of
-//! any copy.
+//! any copy. For an [expiring key](super::expiring_keys), `SEQUENCE` is only the key's version.
 
 use std::fmt;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) const RELAYED_PREFIX: &str = "chitchat:broadcast/relayed/";
 /// relay.
 pub(crate) const CLAIM_PREFIX: &str = "chitchat:broadcast/claim/";
 
-/// Sequence numbers from here on have a time to live. Those of 0.1.2 are far lower.
+/// Sequence numbers from here on have a time to live. Versions of keys are far lower.
 const FIRST_WITH_TTL: u64 = 10_u64.pow(18);
 /// The last seven digits are the time to live in milliseconds.
 const TTL_MODULUS: u64 = 10_u64.pow(7);
@@ -101,13 +101,13 @@ impl Id {
         Some(Id { boot: u64::from_str_radix(boot, 16).ok()?, sequence: sequence.parse().ok()? })
     }
 
-    /// Returns the original time to live, which senders on 0.1.2 do not include.
+    /// Returns the original time to live, if the id has one.
     pub(crate) fn ttl(self) -> Option<Duration> {
         let digits = self.sequence.checked_sub(FIRST_WITH_TTL)?;
         Some(Duration::from_millis(digits % TTL_MODULUS))
     }
 
-    /// Returns the stamp without validating it. Senders on 0.1.3 use a small counter instead.
+    /// Returns the stamp without validating it, if the id has one.
     pub(crate) fn stamp(self) -> Option<u64> {
         let digits = self.sequence.checked_sub(FIRST_WITH_TTL)?;
         Some(digits / TTL_MODULUS)

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chitchat_protocol::{NodeId, Timestamp};
 
 /// How long a broadcast is remembered after its deadline. A copy expires later than its original by
-/// the time that it spent in transit, which on a node of 0.1.2 includes its pauses.
+/// the time that it spent in transit.
 const LINGER: Duration = Duration::from_secs(600);
 /// Maximum number of hashes per member, which bounds the memory that it can consume. This is three
 /// times what an honest state can hold, so only expired broadcasts are evicted early.

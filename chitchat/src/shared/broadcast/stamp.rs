@@ -11,8 +11,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MS_PER_TICK: u64 = 10;
-/// The minimum stamp, a day in 2001. Nodes of 0.1.3 send a small counter instead, which stays
-/// below.
+/// The minimum stamp, a day in 2001. Lower ones are ignored.
 const FIRST: u64 = 100_000_000_000;
 /// The maximum reading of a wall clock, a day in 2350.
 const LAST_READING: u64 = 1_200_000_000_000;

@@ -38,7 +38,7 @@ async fn send_newest(cluster: &mut Cluster<Inbox>, node: usize, text: &str) -> A
     id
 }
 
-/// Writes a broadcast with any sequence number, as another release or a liar does.
+/// Writes a broadcast with any sequence number, as a malicious member can.
 fn write_broadcast(cluster: &Cluster<Inbox>, node: usize, sequence: u64, text: &str) {
     let value = format!("1 1 00000000000000ff {sequence} node-{node}\n{TOPIC}\n{text}");
     cluster.node(node).set_with_ttl(format!("{PREFIX}sent/{sequence}"), value, TTL).unwrap();
@@ -201,23 +201,22 @@ async fn no_stamp_of_a_liar_makes_later_broadcasts_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn senders_without_stamps_are_ordered_by_age() {
-    // The first numbers of 0.1.2 and of 0.1.3.
-    for sequence in [1, 1_000_000_000_010_120_000] {
-        let mut cluster = start_with_wrong_clock(5).await;
-        send_newest(&mut cluster, 0, "v1").await;
-        write_broadcast(&cluster, 2, sequence, "v2");
-        expect_newest(&mut cluster, "v2").await;
-        cluster.isolate(2);
-        write_broadcast(&cluster, 2, sequence + 10_000_000, "v3");
-        cluster.run_rounds(2).await;
-        cluster.node(1).broadcast(TOPIC, "v4", TTL).unwrap();
-        cluster.run_rounds(2).await;
-        cluster.heal();
-        until_all_have(&mut cluster, "v3").await;
-        expect_newest(&mut cluster, "v4").await;
-        assert_eq!(unexpired_texts(cluster.node(0)), ["v1", "v2", "v3", "v4"]);
-    }
+async fn a_sender_whose_stamps_are_out_of_range_is_ordered_by_age() {
+    // The stamp 1, and a time to live of 120 s.
+    let sequence = 1_000_000_000_010_120_000;
+    let mut cluster = start_with_wrong_clock(5).await;
+    send_newest(&mut cluster, 0, "v1").await;
+    write_broadcast(&cluster, 2, sequence, "v2");
+    expect_newest(&mut cluster, "v2").await;
+    cluster.isolate(2);
+    write_broadcast(&cluster, 2, sequence + 10_000_000, "v3");
+    cluster.run_rounds(2).await;
+    cluster.node(1).broadcast(TOPIC, "v4", TTL).unwrap();
+    cluster.run_rounds(2).await;
+    cluster.heal();
+    until_all_have(&mut cluster, "v3").await;
+    expect_newest(&mut cluster, "v4").await;
+    assert_eq!(unexpired_texts(cluster.node(0)), ["v1", "v2", "v3", "v4"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -100,23 +100,6 @@ async fn a_broadcast_says_how_old_it_is_and_whether_a_younger_one_came_before() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn broadcasts_in_the_form_of_earlier_releases_have_an_age_too() {
-    let mut cluster = start(ClusterBuilder::new(1, 3)).await;
-    for (node, text) in [(0, "first"), (1, "second"), (0, "third")] {
-        let number = cluster.elapsed().as_secs();
-        let value = format!("1 1 00000000000000ff {number} node-{node}\n{TOPIC}\n{text}");
-        if node == 0 {
-            cluster.node(0).set_with_ttl(format!("{PREFIX}sent/{number}"), value, TTL).unwrap();
-        } else {
-            cluster.node(node).broadcast(TOPIC, text, TTL * 2).unwrap();
-        }
-        cluster.run_for(Duration::from_millis(2_500)).await;
-    }
-    assert_eq!(unexpired_texts(cluster.node(2)), ["first", "second", "third"]);
-    assert_eq!(unexpired(cluster.node(2))[0].age.as_secs(), 7);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_reader_can_ask_for_new_broadcasts_before_its_node_has_joined() {
     let mut cluster = start(ClusterBuilder::new(1, 2)).await;
     cluster.node(0).broadcast(TOPIC, "old", TTL).unwrap();
