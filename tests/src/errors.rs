@@ -74,7 +74,7 @@ fn calls() -> Errors {
         BroadcastError::TopicTooLong { len: 2, limit: 1 },
         BroadcastError::TextTooLong { len: 2, limit: 1 },
         BroadcastError::TtlOutOfRange { ttl: Duration::ZERO, limit: Duration::from_secs(1) },
-        BroadcastError::TooMany { max_count: 1, max_bytes: 1 },
+        BroadcastError::TooMany { max_count: 1, max_bytes: 1, retry_after: Duration::ZERO },
         chitchat::Error::Broadcast(BroadcastError::BadTopic),
         SendError::QueueFull,
         SendError::TooLarge { len: 2, limit: 1 },

@@ -55,6 +55,8 @@ pub enum BroadcastError {
         max_count: usize,
         /// Their maximum total size in bytes, including topics and headers.
         max_bytes: usize,
+        /// The time until enough of them have expired to make room for this one.
+        retry_after: Duration,
     },
 }
 

@@ -38,6 +38,7 @@ use record::{Record, SENT_PREFIX};
 use slots::{Size, Slots};
 
 use crate::system::clock::{Clock, WallClock};
+use crate::types::broadcast::Broadcast;
 use crate::types::broadcast_error::BroadcastError;
 use crate::types::error::Error;
 use crate::types::stats::{BroadcastStats, Tally};
@@ -136,8 +137,10 @@ impl Outbox {
 
         self.slots.release_expired(now);
         if !self.slots.used().with(value.len()).fits(self.quota) {
-            let Size { count, bytes } = self.quota;
-            return Err(BroadcastError::TooMany { max_count: count, max_bytes: bytes }.into());
+            let Size { count: max_count, bytes: max_bytes } = self.quota;
+            let room_at = self.slots.room_at(value.len(), self.quota);
+            let retry_after = room_at.map_or(Broadcast::MAX_TTL, |at| at.since(now));
+            return Err(BroadcastError::TooMany { max_count, max_bytes, retry_after }.into());
         }
 
         match self.slots.write(node, &value, ttl, (), now) {

@@ -105,6 +105,15 @@ impl<Label> Slots<Label> {
         self.occupied.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
+    /// Returns when enough slots will have expired for a value of `len` bytes to fit into `limit`.
+    pub(crate) fn room_at(&self, len: usize, limit: Size) -> Option<Timestamp> {
+        let mut needed = self.used().with(len);
+        self.occupied.iter().find_map(|((deadline, _), slot)| {
+            needed = needed.without(Size { count: 1, bytes: slot.len });
+            needed.fits(limit).then_some(*deadline)
+        })
+    }
+
     /// Writes a value into the lowest free slot.
     pub(crate) fn write(
         &mut self,

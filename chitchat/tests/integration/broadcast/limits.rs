@@ -203,3 +203,22 @@ async fn a_relay_shortens_a_time_to_live_that_exceeds_the_maximum() {
     cluster.until("it is relayed", |cluster| relayed(cluster) == 1).await;
     assert!(unexpired(cluster.node(1))[0].time_left <= Broadcast::MAX_TTL);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_without_room_is_told_when_its_broadcast_will_fit() {
+    let mut cluster = ClusterBuilder::new(1, 1).start().await;
+    let text = "x".repeat(Broadcast::MAX_TEXT_LEN);
+    // The first to expire is too small to make room.
+    cluster.node(0).broadcast(TOPIC, "", Duration::from_secs(1)).unwrap();
+    let mut attempts =
+        (5..).map(|secs| cluster.node(0).broadcast(TOPIC, &text, Duration::from_secs(secs)));
+
+    let error = attempts.find_map(Result::err).unwrap();
+    let Error::Broadcast(BroadcastError::TooMany { retry_after, .. }) = error else {
+        panic!("{error}")
+    };
+    assert_eq!(retry_after, Duration::from_secs(5));
+
+    cluster.run_for(retry_after).await;
+    cluster.node(0).broadcast(TOPIC, &text, TTL).unwrap();
+}
