@@ -6,8 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
-use chitchat::__internal::{explain_state_limit, explain_value_limit};
-use chitchat::{BroadcastError, ChitchatHandle, Error, ForgetError, WriteError};
+use chitchat::{BroadcastError, Error, ForgetError, NoRoom, WriteError};
 
 use crate::api;
 
@@ -40,17 +39,6 @@ impl ErrorResponse {
 
     pub(crate) fn bad_request(error: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error)
-    }
-
-    /// Converts the error of a write of `entries`. If they do not fit, names the settings involved.
-    pub(crate) fn of_write(node: &ChitchatHandle, error: Error, entries: &[(&str, &str)]) -> Self {
-        match explain_state_limit(node, &error, entries) {
-            Some((explanation, can_fit)) if can_fit => Self::new(status_of(&error), explanation),
-            Some((explanation, _)) => Self::bad_request(explanation),
-            None => {
-                explain_value_limit(node, &error).map_or_else(|| error.into(), Self::bad_request)
-            }
-        }
     }
 
     pub(crate) fn internal(error: impl Into<String>) -> Self {
@@ -125,7 +113,8 @@ fn status_of(error: &Error) -> StatusCode {
 fn status_of_write(error: &WriteError) -> StatusCode {
     match error {
         WriteError::Left => StatusCode::SERVICE_UNAVAILABLE,
-        WriteError::TooManyKeys { .. } | WriteError::StateTooLarge { .. } => {
+        WriteError::TooManyKeys { cause: NoRoom::StateFull { .. }, .. }
+        | WriteError::StateTooLarge { cause: NoRoom::StateFull { .. }, .. } => {
             StatusCode::INSUFFICIENT_STORAGE
         }
         WriteError::NoSuchKey => StatusCode::NOT_FOUND,
@@ -142,7 +131,8 @@ mod tests {
         let too_many = ForgetError::TooMany { limit: 1 };
         assert_eq!(status_of(&too_many.into()), StatusCode::TOO_MANY_REQUESTS);
 
-        let no_room = ForgetError::NoRoom { error: WriteError::TooManyKeys { limit: 1 } };
+        let cause = NoRoom::StateFull { tombstone_percent: 0, grace_period: Default::default() };
+        let no_room = ForgetError::NoRoom { error: WriteError::TooManyKeys { limit: 1, cause } };
         assert_eq!(status_of(&no_room.into()), StatusCode::INSUFFICIENT_STORAGE);
     }
 }

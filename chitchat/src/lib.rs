@@ -256,14 +256,13 @@ pub mod auto {
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
+    pub use chitchat_protocol::value_limit_warning;
+
     pub use crate::driver::address_checks::address_warnings;
     pub use crate::handle::discovery::has_untrusted_member_at;
     pub use crate::handle::seeds::{
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
         remembered_seeds,
-    };
-    pub use crate::handle::value_limit::{
-        explain_state_limit, explain_value_limit, value_limit_warning,
     };
     pub use crate::logging::{Span, fallback_hint};
     pub use crate::shared::broadcast::expiring_keys::{ID_KEY, RelayedKey};
@@ -307,8 +306,8 @@ pub use bytes;
 pub use chitchat_protocol as protocol;
 pub use chitchat_protocol::{
     Batch, CertificateInfo, ChitchatId, ClusterStateSnapshot, Counters, Event, FamilyStatus,
-    ForgetError, Incarnation, LeaveOutcome, Limits, NodeHealth, NodeId, NodeState, NodeStatus,
-    Notice, TransferStatus, VersionedValue, WriteError,
+    ForgetError, Incarnation, LeaveOutcome, Limits, NoRoom, NodeHealth, NodeId, NodeState,
+    NodeStatus, Notice, SizeSetting, TransferStatus, VersionedValue, WriteError,
 };
 #[cfg(any(feature = "quic", feature = "tcp-tls"))]
 pub use chitchat_tls as tls;

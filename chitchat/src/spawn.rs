@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use chitchat_protocol::Node;
+use chitchat_protocol::{Node, value_limit_warning};
 use chitchat_transport::__internal::catch_panic;
 use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
@@ -11,7 +11,6 @@ use tracing::Instrument as _;
 
 use crate::driver::{Driver, issue_credential, run_broadcasts};
 use crate::handle::ChitchatHandle;
-use crate::handle::value_limit::value_limit_warning;
 use crate::shared::Shared;
 use crate::system::clock::{Clock, WallClock, is_virtual_time};
 use crate::system::link::{Receiver, Sender};

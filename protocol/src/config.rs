@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use crate::certificate::CertificateInfo;
 use crate::error::ConfigError;
+use crate::exceeded::SizeSetting;
 use crate::id::{NodeId, is_from_the_future};
 use crate::limits::{Limits, LinkLimits, MAX_KEY_LEN, MAX_PACKED_LEN};
 use crate::liveness;
-use crate::log::{MAX_ADDRS, MAX_VERSION, OwnLog};
+use crate::log::{MAX_ADDRS, MAX_VERSION, OwnLimits, OwnLog};
 use crate::time::Timestamp;
 use crate::tuning::{DEFAULT_PUSH_RATE, Headroom, SHARED_SILENCE};
 use crate::wire::{MAX_CREDENTIAL_LEN, VersionRange, single_entry_overhead};
@@ -402,22 +403,48 @@ impl Config {
             });
         }
 
-        let max_entry_len = self.__max_entry_len(link);
+        let limits = self.own_limits(link);
         for (key, value) in &self.initial_key_values {
-            OwnLog::check_entry(&self.limits, max_entry_len, key, value)
+            limits
+                .check_entry(key, value)
                 .map_err(|error| ConfigError::InitialKeyValue { key: key.clone(), error })?;
         }
-        OwnLog::new(self.limits, max_entry_len, [], Timestamp::ZERO)
+        OwnLog::new(limits, [], Timestamp::ZERO)
             .check_room_for_all(&self.initial_key_values)
             .map_err(|error| ConfigError::InitialKeyValues { error })
     }
 
-    /// Returns the maximum combined size of a key and a value that fits into one message of this
-    /// transport. Not part of the API.
-    #[doc(hidden)]
-    pub fn __max_entry_len(&self, link: LinkLimits) -> usize {
-        max_entry_len(self.limits.usable(link), &self.node_id)
+    /// Returns the limits on this node's writes over a transport.
+    pub(crate) fn own_limits(&self, link: LinkLimits) -> OwnLimits {
+        OwnLimits {
+            settings: self.limits,
+            max_entry_len: max_entry_len(self.limits.usable(link), &self.node_id),
+            message: SizeSetting::of_message(&self.limits, link),
+            grace_period: self.marked_for_deletion_grace_period,
+        }
     }
+}
+
+/// Returns a warning if `max_value_len` was raised, but no value of that size fits into a message.
+///
+/// The default causes no warning, although it cannot be reached over UDP either.
+#[must_use]
+pub fn value_limit_warning(config: &Config, link: LinkLimits) -> Option<String> {
+    let OwnLimits { max_entry_len, message, .. } = config.own_limits(link);
+    let max_value_len = config.limits.max_value_len;
+    let is_raised = max_value_len > Limits::default().max_value_len;
+    // A key takes at least one byte.
+    let is_reachable = max_value_len < max_entry_len;
+    if !is_raised || is_reachable {
+        return None;
+    }
+
+    let (name, ceiling) = (message.name(), message.ceiling());
+    Some(format!(
+        "`limits.max_value_len` cannot be reached: it is {max_value_len} bytes, but `{name}` \
+         allows only {max_entry_len} for a key and its value; on all nodes, lower it, or set \
+         `{name}` 64 KiB above it{ceiling}"
+    ))
 }
 
 fn out_of_range(
@@ -449,7 +476,7 @@ fn check_min_duration(
 ///
 /// The entry must fit into one message, possibly together with the owner's credential. Room for
 /// that is only reserved in messages larger than a datagram, because plain UDP has no credentials.
-pub(crate) fn max_entry_len(link: LinkLimits, owner: &NodeId) -> usize {
+fn max_entry_len(link: LinkLimits, owner: &NodeId) -> usize {
     let max = link.max_message_len;
     let credential = max.saturating_sub(MAX_PACKED_LEN).min(MAX_CREDENTIAL_LEN);
     max.saturating_sub(single_entry_overhead(owner.len()) + credential)

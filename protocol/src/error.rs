@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::exceeded::{NoRoom, SizeSetting};
 use crate::id::NodeId;
 
 /// Implements `Debug` as `Display`.
@@ -43,36 +44,32 @@ pub enum WriteError {
     /// The value exceeds the node's limits or the transport's maximum message size.
     ///
     /// See [`Limits::max_value_len`](crate::Limits::max_value_len) for how to allow larger values.
-    #[error(
-        "the key and value total {len} bytes, but the limit is {limit}; split the value across \
-         several keys, or raise the lowest of max_value_len, max_decompressed_len and the \
-         transport's max_message_len (up to 4 MiB, or 65507 bytes over UDP) on all nodes"
-    )]
+    #[error("{}", setting.explain(*len, *limit, *next_setting))]
     ValueTooLong {
         /// The combined size of the key and the value, in bytes.
         len: usize,
         /// The limit for both together.
         limit: usize,
+        /// The setting from which that limit follows.
+        setting: SizeSetting,
+        /// Another setting that would have to be raised too.
+        next_setting: Option<SizeSetting>,
     },
-    /// The node has too many entries. Tombstones count until their grace period is over.
-    #[error(
-        "the node has reached the limit of {limit} entries, including the tombstones of deleted \
-         and expired keys; if it has far fewer live keys, shorten \
-         marked_for_deletion_grace_period, and otherwise raise max_keys_per_node on all nodes"
-    )]
+    /// The node would have too many entries. Tombstones count until their grace period is over.
+    #[error("{}", cause.explain("max_keys_per_node", *limit))]
     TooManyKeys {
         /// The limit.
         limit: usize,
+        /// Whether the write can fit later.
+        cause: NoRoom,
     },
-    /// The node's state would exceed its size limit.
-    #[error(
-        "the node's state would exceed {limit} bytes, including the tombstones of deleted and \
-         expired keys; if its live keys are far smaller, shorten marked_for_deletion_grace_period, \
-         and otherwise store less or raise max_bytes_per_node on all nodes"
-    )]
+    /// The node's state would exceed its size limit, which includes tombstones.
+    #[error("{}", cause.explain("max_bytes_per_node", *limit))]
     StateTooLarge {
-        /// The limit.
+        /// The limit, in bytes.
         limit: usize,
+        /// Whether the write can fit later.
+        cause: NoRoom,
     },
     /// The time to live is zero.
     #[error("a time to live of zero expires immediately; delete the key instead")]

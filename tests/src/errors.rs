@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use chitchat::protocol::{self, DecodeError, NotaryError, WriteError};
+use chitchat::protocol::{self, DecodeError, NoRoom, NotaryError, SizeSetting, WriteError};
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::tcp::{ConnectionConfig, PlainTcpTransport};
 use chitchat::tls::{
@@ -48,13 +48,15 @@ fn fault(error: &dyn Error) -> Option<&'static str> {
 
 fn calls() -> Errors {
     let key = || "key".to_owned();
+    let setting = SizeSetting::Message(1);
+    let full = NoRoom::StateFull { tombstone_percent: 50, grace_period: Duration::ZERO };
     errors![
         WriteError::EmptyKey,
         WriteError::ReservedKey,
         WriteError::KeyTooLong { len: 2, limit: 1 },
-        WriteError::ValueTooLong { len: 2, limit: 1 },
-        WriteError::TooManyKeys { limit: 1 },
-        WriteError::StateTooLarge { limit: 1 },
+        WriteError::ValueTooLong { len: 2, limit: 1, setting, next_setting: Some(setting) },
+        WriteError::TooManyKeys { limit: 1, cause: NoRoom::WriteTooLarge },
+        WriteError::StateTooLarge { limit: 1, cause: full },
         WriteError::ZeroTtl,
         WriteError::NoSuchKey,
         WriteError::OutsidePrefix { key: key() },
@@ -65,7 +67,9 @@ fn calls() -> Errors {
         ForgetError::Itself,
         ForgetError::NotGossiping,
         ForgetError::TooMany { limit: 1 },
-        ForgetError::NoRoom { error: WriteError::TooManyKeys { limit: 1 } },
+        ForgetError::NoRoom {
+            error: WriteError::TooManyKeys { limit: 1, cause: NoRoom::WriteTooLarge }
+        },
         chitchat::Error::NotForgotten(ForgetError::Itself),
         chitchat::Error::Closed { reason: CloseReason::Shutdown },
         chitchat::Error::BadSeed(Box::new(ConfigError::SeedWithoutPort { seed: key() })),
@@ -111,7 +115,9 @@ fn configurations() -> Errors {
         protocol::ConfigError::BadAdvertiseAddr { addr, reason: "a" },
         protocol::ConfigError::TooManyAdvertiseAddrs { count: 9 },
         protocol::ConfigError::InitialKeyValue { key: text(), error: WriteError::EmptyKey },
-        protocol::ConfigError::InitialKeyValues { error: WriteError::TooManyKeys { limit: 9 } },
+        protocol::ConfigError::InitialKeyValues {
+            error: WriteError::TooManyKeys { limit: 9, cause: NoRoom::WriteTooLarge }
+        },
         ConfigError::NoListenAddress,
         ConfigError::BadAddress { option: "listen", text: text() },
         ConfigError::UnknownZone { option: "listen", text: text() },

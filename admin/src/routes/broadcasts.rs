@@ -27,8 +27,7 @@ pub(crate) async fn send(
     text: String,
 ) -> Result<Json<BroadcastSent>, ErrorResponse> {
     let ttl = crate::routes::keys::ttl(parameters)?.unwrap_or(DEFAULT_TTL);
-    let sent = checkup.node.broadcast(topic, text, ttl);
-    let id = sent.map_err(|error| ErrorResponse::of_write(&checkup.node, error, &[]))?.to_string();
+    let id = checkup.node.broadcast(topic, text, ttl)?.to_string();
     Ok(Json(BroadcastSent { id, held_back: checkup.held_back() }))
 }
 

@@ -29,9 +29,6 @@ trait Change: Send + 'static {
     fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<Self::Outcome, Refusal>;
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()>;
-
-    /// Returns the keys and values that it sets.
-    fn entries(&self) -> Vec<(&str, &str)>;
 }
 
 /// A change of a key. Without a value, a deletion.
@@ -65,10 +62,6 @@ impl Change for One {
 
     fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
         store.write(&self.key, self.value.as_deref().filter(|_| self.ttl.is_none()), apply)
-    }
-
-    fn entries(&self) -> Vec<(&str, &str)> {
-        self.value.iter().map(|value| (&*self.key, &**value)).collect()
     }
 }
 
@@ -104,10 +97,6 @@ impl Change for Several {
         let changes: Vec<_> = set.chain(deleted.into_iter().map(|key| (key, None))).collect();
         store.write_all(&changes, apply)
     }
-
-    fn entries(&self) -> Vec<(&str, &str)> {
-        self.changes.set.iter().map(|(key, value)| (&**key, &**value)).collect()
-    }
 }
 
 /// Applies a change, through the store if there is one.
@@ -121,7 +110,7 @@ async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, Er
                 StatusCode::CONFLICT,
                 format!("the key {key:?} is held by `chitchat hold`; stop that process first"),
             ),
-            Refusal::ByNode(error) => ErrorResponse::of_write(&node, error, &change.entries()),
+            Refusal::ByNode(error) => error.into(),
         })
     };
 

@@ -9,7 +9,6 @@ pub(crate) mod discovery;
 pub(crate) mod readers;
 pub(crate) mod seeds;
 mod synced;
-pub(crate) mod value_limit;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -18,8 +18,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use chitchat_protocol::{
-    ClusterStateSnapshot, Draft, Event, LeaveOutcome, LinkLimits, Node, Timestamp, Writes,
-    diff_members,
+    ClusterStateSnapshot, Draft, Event, LeaveOutcome, Node, Timestamp, Writes, diff_members,
 };
 use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
@@ -272,11 +271,6 @@ impl Shared {
         }
     }
 
-    /// Returns the transport's limits, or `None` once it has closed.
-    pub(crate) fn link_limits(&self) -> Option<LinkLimits> {
-        Some(self.transport.upgrade()?.limits())
-    }
-
     /// Returns the transport's notary, unless it has none or has closed.
     pub(crate) fn notary(&self) -> Option<Arc<dyn chitchat_protocol::Notary>> {
         self.transport.upgrade()?.notary()
@@ -419,7 +413,7 @@ mod tests {
     use std::sync::{Barrier, mpsc};
     use std::time::Duration;
 
-    use chitchat_protocol::Config;
+    use chitchat_protocol::{Config, LinkLimits};
     use chitchat_transport::memory::MemorySender;
 
     use super::*;

@@ -58,7 +58,10 @@ async fn a_batch_with_a_rejected_write_changes_nothing() {
         (valid.clone().set("", "v").clone(), WriteError::EmptyKey),
         (valid.clone().delete("\0").clone(), WriteError::ReservedKey),
         (valid.clone().set_with_ttl("z", "v", Duration::ZERO).clone(), WriteError::ZeroTtl),
-        (valid.clone().set("z", &large).clone(), WriteError::StateTooLarge { limit: 10_000 }),
+        (
+            valid.clone().set("z", &large).clone(),
+            WriteError::StateTooLarge { limit: 10_000, cause: chitchat::NoRoom::WriteTooLarge },
+        ),
     ];
     for (batch, expected) in rejections {
         let error = node.apply_batch(&batch).unwrap_err();

@@ -163,7 +163,7 @@ async fn a_node_that_leaves_is_seen_to_have_left_and_writes_no_more() {
 async fn a_value_beyond_what_a_datagram_holds_is_rejected_with_the_limit() {
     let node = start(on(&["127.0.0.1:0"], "n")).await;
     let error = node.set("big", "x".repeat(70_000)).unwrap_err();
-    let Error::Rejected(WriteError::ValueTooLong { len, limit }) = error else {
+    let Error::Rejected(WriteError::ValueTooLong { len, limit, .. }) = error else {
         panic!("{error:?}");
     };
     assert!(len >= 70_000 && (60_000..65_507).contains(&limit), "{len} {limit}");

@@ -1,6 +1,5 @@
 //! The explanations of the limit on a value's size.
 
-use chitchat::__internal::explain_value_limit;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfigBuilder, ChitchatHandle, Limits};
 use chitchat_test_support::log::Log;
@@ -60,16 +59,17 @@ async fn a_limit_that_the_user_has_not_raised_causes_no_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_explanation_names_the_settings_that_are_exceeded() {
+async fn the_error_names_the_settings_that_are_exceeded() {
     for (max_value_len, max_message_len, max_decompressed_len, expected) in [
         (KIB, MIB, MIB, &["limits.max_value_len"][..]),
         (MIB, 64 * KIB, MIB, &["max_message_len"]),
         (MIB, MIB, 64 * KIB, &["limits.max_decompressed_len"]),
         (KIB, 64 * KIB, MIB, &["limits.max_value_len", "max_message_len"]),
+        (80 * KIB, 64 * KIB, MIB, &["max_message_len", "limits.max_value_len"]),
     ] {
         let node = start(with_limits(max_value_len, max_decompressed_len), max_message_len).await;
         let error = node.set("k", "x".repeat(100 * KIB)).unwrap_err();
-        let text = explain_value_limit(&node, &error).unwrap();
+        let text = error.to_string();
         let quoted: Vec<_> = text.split('`').skip(1).step_by(2).collect();
         assert_eq!(quoted, expected, "{text}");
     }

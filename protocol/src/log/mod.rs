@@ -40,7 +40,7 @@ pub use head::Head;
 pub(crate) use head::Owner;
 pub(crate) use hidden::is_hidden;
 pub use own_log::{Draft, Writes};
-pub(crate) use own_log::{InitialEntry, OwnLog};
+pub(crate) use own_log::{InitialEntry, OwnLimits, OwnLog};
 pub(crate) use reserved::*;
 pub(crate) use store::SLICE_ENTRIES;
 pub(crate) use store::entries::ENTRY_OVERHEAD;

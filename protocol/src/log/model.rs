@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
+use crate::log::OwnLimits;
 use crate::log::{Applied, DropReason, Fetch, Head, LogCopy, LogDelta, OwnLog, SLICE_ENTRIES};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
@@ -105,7 +106,7 @@ pub(crate) fn run(size: Size, choices: &mut impl Choices) -> Result<(), String> 
         size,
         now: Timestamp::ZERO,
         node_id: "owner".into(),
-        owner: OwnLog::new(Limits::default(), 1 << 20, [], Timestamp::ZERO),
+        owner: OwnLog::new(OwnLimits::for_test(Limits::default(), 1 << 20), [], Timestamp::ZERO),
         heads: BTreeMap::new(),
         fork: None,
         copies: vec![(LogCopy::new(), None); size.copies],

@@ -13,20 +13,20 @@
 mod bulk;
 mod draft;
 mod expiry;
+mod room;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat_notary::Signature;
 
 use crate::error::WriteError;
-use crate::limits::Limits;
 use crate::log::KEY_INTERVAL;
 use crate::log::copy::LogCopy;
 use crate::log::head::Head;
 use crate::log::reserved::RESERVED_PREFIX;
-use crate::log::store::entries::{ENTRY_OVERHEAD, Entries, NewEntry};
+use crate::log::store::entries::{Entries, NewEntry};
 use crate::log::store::key::Key;
 use crate::log::store::trash::Bin;
 use crate::log::store::value::VersionedValue;
@@ -35,6 +35,7 @@ use crate::time::Timestamp;
 pub use bulk::Writes;
 pub use draft::Draft;
 use expiry::LargeExpiry;
+pub(crate) use room::OwnLimits;
 
 /// This node's own log. Every write that changes something takes the next version.
 ///
@@ -54,9 +55,7 @@ pub(crate) struct OwnLog {
     watermark: u64,
     /// The version from which the current credential (the certified signing key) is valid, or 0.
     credential_version: u64,
-    limits: Limits,
-    /// The transport's limit for key and value together, in bytes.
-    max_entry_len: usize,
+    limits: OwnLimits,
     /// The queue for garbage collection, oldest first. For each write that has deleted keys, it
     /// holds the version of the last tombstone, and the time of the write.
     deletions: VecDeque<(u64, Timestamp)>,
@@ -74,8 +73,7 @@ pub(crate) type InitialEntry = (Arc<str>, Arc<str>, Option<Duration>);
 impl OwnLog {
     /// Starts a log with these entries. Peers see all of them or none.
     pub(crate) fn new(
-        limits: Limits,
-        max_entry_len: usize,
+        limits: OwnLimits,
         initial: impl IntoIterator<Item = InitialEntry>,
         now: Timestamp,
     ) -> OwnLog {
@@ -85,7 +83,6 @@ impl OwnLog {
             watermark: 0,
             credential_version: 0,
             limits,
-            max_entry_len,
             deletions: VecDeque::new(),
             restarts: 0,
             next_gc_at: Timestamp::MIN,
@@ -177,92 +174,8 @@ impl OwnLog {
         self.credential_version = self.version;
     }
 
-    /// Checks a write against the limits that do not depend on the state.
-    pub(crate) fn check_entry(
-        limits: &Limits,
-        max_entry_len: usize,
-        key: &str,
-        value: &str,
-    ) -> Result<(), WriteError> {
-        if key.is_empty() {
-            return Err(WriteError::EmptyKey);
-        }
-        if key.starts_with(RESERVED_PREFIX) {
-            return Err(WriteError::ReservedKey);
-        }
-        if key.len() > limits.max_key_len {
-            return Err(WriteError::KeyTooLong { len: key.len(), limit: limits.max_key_len });
-        }
-
-        let len = key.len() + value.len();
-        let limit = max_entry_len.min(key.len().saturating_add(limits.max_value_len));
-        if len > limit {
-            return Err(WriteError::ValueTooLong { len, limit });
-        }
-        Ok(())
-    }
-
-    /// Checks that the state would stay within its limits if these entries were written.
-    ///
-    /// Each item is a distinct key, and the length of its value. Sizes are counted in the same way
-    /// as on the peers, which enforce the limits too.
-    pub(super) fn check_room<'k>(
-        &self,
-        entries: impl IntoIterator<Item = (&'k str, usize)>,
-    ) -> Result<(), WriteError> {
-        let mut growth = Growth::default();
-        for (key, value_len) in entries {
-            growth.add(key, self.entries().get(key), value_len);
-        }
-        self.check_growth(growth)
-    }
-
-    /// Checks that the state can grow by this much without exceeding its limits.
-    fn check_growth(&self, growth: Growth) -> Result<(), WriteError> {
-        let limit = self.limits.max_keys_per_node;
-        if growth.keys > 0 && self.entries().len() + growth.keys > limit {
-            return Err(WriteError::TooManyKeys { limit });
-        }
-
-        // Reserved keys may already have taken the state over the limit. A write that does not
-        // enlarge it is still accepted.
-        let limit = self.limits.max_bytes_per_node;
-        let bytes = self.entries().bytes();
-        let allowed_bytes = limit.max(bytes);
-        if bytes + growth.added_bytes > allowed_bytes.saturating_add(growth.freed_bytes) {
-            return Err(WriteError::StateTooLarge { limit });
-        }
-        Ok(())
-    }
-
-    /// Like [`OwnLog::check_room`], but a key may occur twice, in which case its last value counts.
-    pub(crate) fn check_room_for_all(
-        &self,
-        entries: &[(String, String)],
-    ) -> Result<(), WriteError> {
-        let sizes = || entries.iter().map(|(key, value)| (&**key, value.len()));
-        // Counting a repeated key twice errs on the safe side. So remove duplicates only if that
-        // check fails.
-        self.check_room(sizes()).or_else(|_| self.check_room(sizes().collect::<BTreeMap<_, _>>()))
-    }
-
-    /// Checks that these entries would fit if the state had nothing else, apart from the reserved
-    /// keys that never expire. Each item is a distinct key, and the length of its value.
-    pub(crate) fn check_room_when_empty<'k>(
-        &'k self,
-        entries: impl IntoIterator<Item = (&'k str, usize)>,
-    ) -> Result<(), WriteError> {
-        let permanent = self
-            .reserved_entries()
-            .filter(|(_, entry)| entry.is_readable() && entry.deadline().is_none())
-            .map(|(key, entry)| (key.as_str(), entry.payload_len()));
-
-        let empty = OwnLog::new(self.limits, self.max_entry_len, [], Timestamp::ZERO);
-        empty.check_room(permanent.chain(entries))
-    }
-
     fn check_set(&self, key: &str, value: &str, ttl: Option<Duration>) -> Result<(), WriteError> {
-        Self::check_entry(&self.limits, self.max_entry_len, key, value)?;
+        self.limits.check_entry(key, value)?;
         if ttl == Some(Duration::ZERO) { Err(WriteError::ZeroTtl) } else { Ok(()) }
     }
 
@@ -426,35 +339,6 @@ impl OwnLog {
             None => Timestamp::MAX,
         };
         next_expiry.min(next_collection)
-    }
-}
-
-/// How a set of writes would change the size of a state.
-#[derive(Clone, Copy, Debug, Default)]
-struct Growth {
-    /// The number of additional keys.
-    keys: usize,
-    added_bytes: usize,
-    freed_bytes: usize,
-}
-
-impl Growth {
-    /// Returns the effect of replacing one entire state with another.
-    fn between(before: &Entries, after: &Entries) -> Growth {
-        let keys = after.len().saturating_sub(before.len());
-        Growth { keys, added_bytes: after.bytes(), freed_bytes: before.bytes() }
-    }
-
-    /// Counts a write that replaces `old`. A tombstone keeps its key, so a deletion counts as an
-    /// empty value.
-    fn add(&mut self, key: &str, old: Option<&VersionedValue>, value_len: usize) {
-        self.added_bytes += value_len;
-        if let Some(old) = old {
-            self.freed_bytes += old.payload_len();
-        } else {
-            self.keys += 1;
-            self.added_bytes += ENTRY_OVERHEAD + key.len();
-        }
     }
 }
 

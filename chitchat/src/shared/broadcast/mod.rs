@@ -148,7 +148,7 @@ impl Outbox {
                 self.sent += 1;
                 Ok(record.id().to_string().into())
             }
-            Err(WriteError::ValueTooLong { len, limit }) => Err(too_long_by(len - limit)),
+            Err(WriteError::ValueTooLong { len, limit, .. }) => Err(too_long_by(len - limit)),
             Err(error) => Err(error.into()),
         }
     }

@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use super::{Growth, OwnLog, deadline_of, new_entry};
+use super::room::Growth;
+use super::{OwnLog, deadline_of, new_entry};
 use crate::error::WriteError;
 use crate::log::batch::Batch;
 use crate::log::hidden::is_hidden;
@@ -227,7 +228,7 @@ impl OwnLog {
 
             // A new key that is set and deleted again still takes room, for its tombstone.
             if old.is_some() || has_changed {
-                growth.add(key, old, contents.map_or(0, |contents| contents.value.len()));
+                growth.add(key, old, contents.map(|contents| contents.value.len()));
             }
         }
 

@@ -19,8 +19,9 @@
 //! `a` and `b`. Peers may already have `a` and `b`, so these keep their versions, and `1` and `2`
 //! are *displaced* to the end. The result is as if the draft had been written last.
 
+use super::OwnLog;
 use super::bulk::Writes;
-use super::{Growth, OwnLog};
+use super::room::Growth;
 use crate::error::WriteError;
 use crate::log::hidden::is_hidden;
 use crate::log::store::SLICE_ENTRIES;

@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 use crate::error::WriteError;
 use crate::id::Incarnation;
 use crate::limits::Limits;
+use crate::log::OwnLimits;
 use crate::log::{Batch, Draft, LogCopy, OwnLog, Writes};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
@@ -50,7 +51,8 @@ fn follow(own: &mut OwnLog, copy: &mut LogCopy) {
 fn a_draft_takes_effect_after_the_writes_that_overtook_it_and_peers_follow() {
     for seed in 0..12 {
         let rng = &mut SmallRng::seed_from_u64(seed);
-        let (mut own, mut copy) = (OwnLog::new(Limits::default(), 100, [], NOW), LogCopy::new());
+        let (mut own, mut copy) =
+            (OwnLog::new(OwnLimits::for_test(Limits::default(), 100), [], NOW), LogCopy::new());
         own.write_all(Writes::Many(&entries(rng, 1_000)), NOW).unwrap();
         let (mut list, mut batch) = (entries(rng, 2_400), Batch::new());
         list.retain(|(key, _)| key.starts_with("p/"));
@@ -93,21 +95,21 @@ fn a_draft_takes_effect_after_the_writes_that_overtook_it_and_peers_follow() {
 #[test]
 fn a_draft_is_rejected_if_other_writes_have_taken_its_room() {
     let limits = Limits { max_keys_per_node: 2_000, ..Limits::default() };
-    let mut own = OwnLog::new(limits, 100, [], NOW);
+    let mut own = OwnLog::new(OwnLimits::for_test(limits, 100), [], NOW);
     let list: Vec<_> = (0..2_000).map(|key| (key.to_string(), String::new())).collect();
     let mut draft = Draft::new(Writes::Many(&list));
     assert_eq!(own.commit(&mut draft, NOW), Ok(None));
     draft.prepare().unwrap();
     own.set("other", "", None, NOW).unwrap();
     assert_eq!(own.commit(&mut draft, NOW), Ok(None));
-    assert_eq!(draft.prepare(), Err(WriteError::TooManyKeys { limit: 2_000 }));
+    assert!(matches!(draft.prepare(), Err(WriteError::TooManyKeys { limit: 2_000, .. })));
     assert_eq!(own.state().len(), 1);
 }
 
 #[test]
 fn many_writes_take_the_versions_of_single_ones() {
     let rng = &mut SmallRng::seed_from_u64(1);
-    let mut single = OwnLog::new(Limits::default(), 100, [], NOW);
+    let mut single = OwnLog::new(OwnLimits::for_test(Limits::default(), 100), [], NOW);
     for (key, value) in entries(rng, 500) {
         single
             .set(&key, &value, rng.random::<bool>().then_some(Duration::from_secs(1)), NOW)

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, NodeId};
 use crate::limits::Limits;
+use crate::log::OwnLimits;
 use crate::log::{Applied, Fetch, LogCopy, LogDelta, OwnLog};
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
@@ -262,7 +263,7 @@ impl Explorer {
 }
 
 fn explore(bounds: Bounds) -> Counts {
-    let owner = OwnLog::new(Limits::default(), 1 << 20, [], Timestamp::ZERO);
+    let owner = OwnLog::new(OwnLimits::for_test(Limits::default(), 1 << 20), [], Timestamp::ZERO);
     let mut world = World {
         owner,
         now: Timestamp::ZERO,

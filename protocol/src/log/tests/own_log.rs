@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::WriteError;
+use crate::exceeded::{NoRoom, SizeSetting};
 use crate::limits::Limits;
+use crate::log::OwnLimits;
 use crate::log::{InitialEntry, OwnLog, SLICE_ENTRIES, VersionedValue, Writes};
 use crate::time::Timestamp;
 
@@ -26,7 +28,7 @@ fn own() -> OwnLog {
 }
 
 fn own_with(limits: Limits) -> OwnLog {
-    OwnLog::new(limits, 1 << 20, [(FIRST.into(), "1".into(), None)], at(0))
+    OwnLog::new(OwnLimits::for_test(limits, 1 << 20), [(FIRST.into(), "1".into(), None)], at(0))
 }
 
 fn version(own: &OwnLog) -> u64 {
@@ -57,10 +59,18 @@ fn tombstones(own: &OwnLog) -> usize {
     own.state().entries().filter(|(_, entry)| entry.is_tombstone()).count()
 }
 
+fn full_with(tombstone_percent: u8) -> NoRoom {
+    NoRoom::StateFull { tombstone_percent, grace_period: Duration::ZERO }
+}
+
 #[test]
 fn a_log_begins_with_its_first_entries() {
     let entry = |key: &str| (Arc::from(key), Arc::from("v"), None);
-    let own = OwnLog::new(Limits::default(), 100, ["\0x", "a", "b"].map(entry), at(0));
+    let own = OwnLog::new(
+        OwnLimits::for_test(Limits::default(), 100),
+        ["\0x", "a", "b"].map(entry),
+        at(0),
+    );
     assert_eq!(version(&own), 3);
     assert_eq!(live_entries(&own, at(0)), ["a", "b"].map(entry));
 }
@@ -326,7 +336,7 @@ fn the_tombstone_of_a_key_that_one_list_sets_and_deletes_counts_for_the_limits()
         |key: &str| [Some("1".to_owned()), None].map(|value| (key.to_owned(), value, None));
     assert_eq!(own.write_all(Writes::List(&set_and_delete("a")), at(0)), Ok(2));
     let full = own.write_all(Writes::List(&set_and_delete("b")), at(0));
-    assert_eq!(full, Err(WriteError::TooManyKeys { limit: 2 }));
+    assert_eq!(full, Err(WriteError::TooManyKeys { limit: 2, cause: full_with(50) }));
 }
 
 #[test]
@@ -338,7 +348,8 @@ fn the_error_for_a_log_full_of_tombstones_advises_a_shorter_grace_period() {
     let error = own.set("b", "1", None, at(0)).unwrap_err().to_string();
     let (problem, remedy) = error.split_once("; ").unwrap();
     assert!(problem.contains("tombstones"), "{error}");
-    assert!(remedy.contains("shorten marked_for_deletion_grace_period"), "{error}");
+    assert!(problem.contains("`marked_for_deletion_grace_period`"), "{error}");
+    assert!(remedy.contains("shorten that period"), "{error}");
 
     assert!(own.collect_garbage(at(1_000), Duration::from_secs(1)));
     assert!(own.set("b", "1", None, at(1_000)).is_ok());
@@ -361,7 +372,7 @@ fn replacing_a_prefix_is_all_or_nothing() {
     let long = rejected(&[entry("p/b", "1"), entry("p/c", "12345678901")]);
     assert!(matches!(long, WriteError::ValueTooLong { .. }));
     let many = rejected(&[entry("p/b", "1"), entry("p/c", "1"), entry("p/d", "1")]);
-    assert_eq!(many, WriteError::TooManyKeys { limit: 4 });
+    assert_eq!(many, WriteError::TooManyKeys { limit: 4, cause: full_with(0) });
     let reserved = own.write_all(Writes::Prefix("\0", &[]), at(1));
     assert_eq!(reserved, Err(WriteError::ReservedKey));
     assert_eq!(
@@ -378,7 +389,7 @@ fn a_prefix_can_be_replaced_whenever_the_new_state_fits() {
     assert_eq!(own.write_all(Writes::Prefix("p/", &entry("p/a", 6_000)), at(0)), Ok(1));
     assert_eq!(own.write_all(Writes::Prefix("p/", &entry("p/b", 6_000)), at(0)), Ok(2));
     // The tombstone of the first still takes room.
-    let full = Err(WriteError::StateTooLarge { limit: 10_000 });
+    let full = Err(WriteError::StateTooLarge { limit: 10_000, cause: full_with(1) });
     assert_eq!(own.write_all(Writes::Prefix("p/", &entry("p/c", 9_800)), at(0)), full);
     assert_eq!((value(&own, "p/b").map(str::len), own.state().len()), (Some(6_000), 3));
 }
@@ -404,7 +415,15 @@ fn writes_beyond_a_limit_are_rejected_and_change_nothing() {
     assert_eq!(rejected("\0x", "v", None), WriteError::ReservedKey);
     assert_eq!(rejected("123456789", "v", None), WriteError::KeyTooLong { len: 9, limit: 8 });
     let long = "v".repeat(21);
-    assert_eq!(rejected("k", &long, None), WriteError::ValueTooLong { len: 22, limit: 21 });
+    assert_eq!(
+        rejected("k", &long, None),
+        WriteError::ValueTooLong {
+            len: 22,
+            limit: 21,
+            setting: SizeSetting::Value(20),
+            next_setting: None
+        }
+    );
     assert_eq!(rejected("k", "v", Some(Duration::ZERO)), WriteError::ZeroTtl);
     let zero = own.delete_after_ttl("a", Duration::ZERO, at(1));
     assert_eq!(zero, Err(WriteError::ZeroTtl));
@@ -412,11 +431,17 @@ fn writes_beyond_a_limit_are_rejected_and_change_nothing() {
     let reserved = own.delete_after_ttl("\0x", Duration::from_secs(1), at(1));
     assert_eq!(reserved, Err(WriteError::ReservedKey));
     own.set("b", "1", None, at(1)).unwrap();
-    assert_eq!(own.set("c", "1", None, at(1)), Err(WriteError::TooManyKeys { limit: 3 }));
+    assert_eq!(
+        own.set("c", "1", None, at(1)),
+        Err(WriteError::TooManyKeys { limit: 3, cause: full_with(0) })
+    );
     // Existing keys can still be written. A deleted one counts until its tombstone is deleted.
     assert_eq!(own.set("a", "2", None, at(1)), Ok(Some(4)));
     own.delete("b", at(1)).unwrap();
-    assert_eq!(own.set("c", "1", None, at(1)), Err(WriteError::TooManyKeys { limit: 3 }));
+    assert_eq!(
+        own.set("c", "1", None, at(1)),
+        Err(WriteError::TooManyKeys { limit: 3, cause: full_with(33) })
+    );
     assert!(own.collect_garbage(at(1) + MINUTE, MINUTE));
     own.set("c", "1", None, at(70_000)).unwrap();
     own.state().entries.check().unwrap();
@@ -427,7 +452,7 @@ fn state_never_exceeds_its_limit_on_bytes() {
     let limits = Limits { max_bytes_per_node: 4_096, ..Limits::default() };
     let mut own = own_with(limits);
     let full = (0..1_000).find_map(|key| own.set(&format!("{key}"), "value", None, at(0)).err());
-    assert_eq!(full, Some(WriteError::StateTooLarge { limit: 4_096 }));
+    assert_eq!(full, Some(WriteError::StateTooLarge { limit: 4_096, cause: full_with(0) }));
     assert!(own.state().bytes() <= 4_096, "{} bytes", own.state().bytes());
     // Existing keys can be written again, even all at once.
     assert_eq!(own.set("7", "VALUE", None, at(1)).map(|version| version.is_some()), Ok(true));
@@ -443,8 +468,13 @@ fn state_never_exceeds_its_limit_on_bytes() {
 
 #[test]
 fn key_and_value_must_fit_a_message_of_the_transport() {
-    let mut own = OwnLog::new(Limits::default(), 30, [], at(0));
-    let rejected = Err(WriteError::ValueTooLong { len: 31, limit: 30 });
+    let mut own = OwnLog::new(OwnLimits::for_test(Limits::default(), 30), [], at(0));
+    let rejected = Err(WriteError::ValueTooLong {
+        len: 31,
+        limit: 30,
+        setting: SizeSetting::Message(30),
+        next_setting: None,
+    });
     assert_eq!(own.set("key", &"v".repeat(28), None, at(0)), rejected);
     assert_eq!(own.set("key", &"v".repeat(27), None, at(0)), Ok(Some(1)));
 }
@@ -469,7 +499,7 @@ fn many_are_set_together_or_not_at_all() {
     let unchanged = own.version();
     let rejections = [
         (entries(&[("c", "1"), ("", "1")]), WriteError::EmptyKey),
-        (entries(&many), WriteError::TooManyKeys { limit: 8 }),
+        (entries(&many), WriteError::TooManyKeys { limit: 8, cause: full_with(0) }),
     ];
     for (entries, error) in rejections {
         assert_eq!(own.write_all(Writes::Many(&entries), at(3)), Err(error));

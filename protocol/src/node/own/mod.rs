@@ -11,7 +11,7 @@ pub(super) mod writes;
 use rand::RngExt;
 
 use crate::addresses::Addresses;
-use crate::config::{Config, max_entry_len};
+use crate::config::Config;
 use crate::id::Incarnation;
 use crate::limits::LinkLimits;
 use crate::log::{OwnLog, Owner};
@@ -55,7 +55,7 @@ impl OwnNode {
             tokens: Tokens::new(rng.random(), rng.random()),
             wall_clock: WallClock::new(config.wall_clock_ms, now),
             identity: Identity::new(incarnation, config.gossip_interval, now),
-            log: OwnLog::new(config.limits, max_entry_len(link, &config.node_id), entries, now),
+            log: OwnLog::new(config.own_limits(link), entries, now),
             credentials: Credentials::default(),
             addresses,
         }

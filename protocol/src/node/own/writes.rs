@@ -6,7 +6,6 @@ use crate::certificate::CertificateInfo;
 use crate::error::WriteError;
 use crate::log::{Batch, Draft, KEY_CERTIFICATE, OwnLog, VersionedValue, Writes};
 use crate::node::Node;
-use crate::node::inspector::Inspector;
 use crate::node::timers::Timer;
 use crate::time::Timestamp;
 
@@ -199,14 +198,5 @@ impl Node {
         }
         self.push_own(before);
         self.update_own_timer();
-    }
-}
-
-impl<'a> Inspector<'a> {
-    /// Returns whether these distinct keys and their values would fit into the node's state once
-    /// all other keys are gone.
-    pub fn could_hold(self, entries: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        let sizes = entries.map(|(key, value)| (key, value.len()));
-        self.node.own.log.check_room_when_empty(sizes).is_ok()
     }
 }

@@ -4,6 +4,7 @@ mod uplink;
 use super::*;
 use crate::id::Incarnation;
 use crate::limits::Limits;
+use crate::log::OwnLimits;
 use crate::log::OwnLog;
 use crate::message::{Content, Echo, GossipKind, SenderEntry};
 use crate::transfers::PeerView;
@@ -73,7 +74,7 @@ impl Fixture {
     /// All readers have version 1 of the log, and lack a value of `len` bytes.
     fn new(owner: &str, len: usize) -> Fixture {
         let now = Timestamp::ZERO;
-        let mut entries = OwnLog::new(Limits::default(), 1 << 20, [], now);
+        let mut entries = OwnLog::new(OwnLimits::for_test(Limits::default(), 1 << 20), [], now);
         entries.set("old", "", None, now).unwrap();
         entries.set("new", &"x".repeat(len), None, now).unwrap();
         entries.seal(|_| None);
