@@ -256,9 +256,10 @@ pub mod auto {
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
-    pub use chitchat_protocol::value_limit_warning;
+    pub use chitchat_protocol::{ListedWrite, value_limit_warning};
 
     pub use crate::driver::address_checks::address_warnings;
+    pub use crate::handle::deferred::{set_deferred_writer, write_deferred};
     pub use crate::handle::discovery::has_untrusted_member_at;
     pub use crate::handle::seeds::{
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
@@ -271,16 +272,18 @@ pub mod __internal {
     };
     pub use crate::system::clock::is_virtual_time;
     pub use crate::system::stealable::{runtime_with_several_workers, stealable, vacate_lifo_slot};
-}
+    #[cfg(feature = "__test-hooks")]
+    pub use crate::types::builder::with_wall_clock_ms;
+    pub use crate::types::builder::without_value_limit_warning;
 
-/// The queue of a reader of broadcasts, for the agent's `watch`. Not part of the API.
-#[doc(hidden)]
-pub mod __backlog {
-    pub use chitchat_protocol::Timestamp;
+    /// The queue of a reader of broadcasts, for the agent's `watch`.
+    pub mod backlog {
+        pub use chitchat_protocol::Timestamp;
 
-    pub use crate::shared::broadcast::order::Position;
-    pub use crate::shared::broadcast::queue::{Delivery, Queue, Queued};
-    pub use crate::shared::broadcast::record::Id;
+        pub use crate::shared::broadcast::order::Position;
+        pub use crate::shared::broadcast::queue::{Delivery, Queue, Queued};
+        pub use crate::shared::broadcast::record::Id;
+    }
 }
 
 pub use handle::readers::broadcasts::BroadcastStream;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use chitchat::__internal::ID_KEY;
+use chitchat::__internal::{ID_KEY, without_value_limit_warning};
 use chitchat::{ChitchatConfigBuilder, ConfigError, Limits, protocol};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -161,11 +161,11 @@ impl Settings {
         let id = (ID_KEY.to_owned(), self.id.announcement());
         let intervals = protocol::Config::MIN_INTERVAL..=protocol::Config::MAX_INTERVAL;
 
-        let builder = chitchat::ChitchatConfig::builder(&self.cluster_id, &*self.id.node_id)
+        let builder = chitchat::ChitchatConfig::builder(&self.cluster_id, &*self.id.node_id);
+        let builder = without_value_limit_warning(builder)
             .generation_id(self.id.generation_id)
             .reject_future_generations(false)
             .detect_closed_ports(false)
-            .__without_value_limit_warning()
             .listen([*listen].into_iter().chain(ipv4))
             .advertise(can_be_dialled.then_some(advertise))
             .seeds(seeds.iter().filter_map(|seed| usable_seed(seed)))

@@ -11,15 +11,12 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use chitchat::__internal::ID_KEY;
+use chitchat::__internal::{ID_KEY, ListedWrite, set_deferred_writer, write_deferred};
 use chitchat::{ChitchatHandle, ClusterStateSnapshot, Error, WeakChitchatHandle, WriteError};
 use tokio::sync::Notify;
 use tracing::error;
 
 use crate::VersionedValue;
-
-/// A key, its value or `None` to delete it, and its time to live.
-type Write = (String, Option<String>, Option<Duration>);
 
 /// The writes that are not yet applied to the native node.
 pub(crate) struct WriteQueue {
@@ -32,7 +29,7 @@ pub(crate) struct WriteQueue {
 #[derive(Default)]
 struct Waiting {
     node: Option<WeakChitchatHandle>,
-    writes: Vec<Write>,
+    writes: Vec<ListedWrite>,
     /// The keys of `writes`.
     keys: HashSet<String>,
 }
@@ -53,7 +50,7 @@ impl WriteQueue {
     pub(crate) fn connect(self: &Arc<Self>, node: &ChitchatHandle) {
         self.lock().node = Some(node.downgrade());
         let queue = Arc::clone(self);
-        node.set_deferred_writer(Box::new(move |node, selects| queue.flush(node, selects)));
+        set_deferred_writer(node, Box::new(move |node, selects| queue.flush(node, selects)));
     }
 
     /// Queues a write, unless the key is reserved or no node is running.
@@ -68,7 +65,7 @@ impl WriteQueue {
         if waiting.running_node().is_some() {
             let value = entry.readable().map(str::to_owned);
             let ttl = entry.expires().then_some(self.ttl);
-            waiting.writes.push((key.to_owned(), value, ttl));
+            waiting.writes.push(ListedWrite { key: key.to_owned(), value, ttl });
             waiting.keys.insert(key.to_owned());
         }
     }
@@ -91,13 +88,13 @@ impl WriteQueue {
             return;
         }
 
-        let writes = waiting.writes.extract_if(.., |(key, ..)| due.contains(key)).collect();
+        let writes = waiting.writes.extract_if(.., |write| due.contains(&write.key)).collect();
         let rejected = apply(node, writes);
 
         // Unlock before logging, because a `tracing` subscriber may write keys too.
         drop(waiting);
         for (error, writes) in rejected {
-            let key = writes.first().map(|(key, ..)| key.chars().take(100).collect::<String>());
+            let key = writes.first().map(|write| write.key.chars().take(100).collect::<String>());
             error!(writes = writes.len(), first_key = ?key.unwrap_or_default(), %error, "writes dropped");
         }
     }
@@ -108,10 +105,10 @@ impl WriteQueue {
 }
 
 /// Applies all writes that the node accepts. Returns each error with the writes that caused it.
-fn apply(node: &ChitchatHandle, mut writes: Vec<Write>) -> Vec<(Error, Vec<Write>)> {
+fn apply(node: &ChitchatHandle, mut writes: Vec<ListedWrite>) -> Vec<(Error, Vec<ListedWrite>)> {
     let mut rejected = Vec::new();
     while !writes.is_empty()
-        && let Err(error) = node.write_deferred(&writes)
+        && let Err(error) = write_deferred(node, &writes)
     {
         let mut causes: Vec<_> = writes.extract_if(.., |write| is_cause(&error, write)).collect();
         if causes.is_empty() {
@@ -124,8 +121,8 @@ fn apply(node: &ChitchatHandle, mut writes: Vec<Write>) -> Vec<(Error, Vec<Write
 }
 
 /// Returns whether this write alone would have caused the error.
-fn is_cause(error: &Error, write: &Write) -> bool {
-    let (key, value, _) = write;
+fn is_cause(error: &Error, write: &ListedWrite) -> bool {
+    let ListedWrite { key, value, .. } = write;
     let value_len = value.as_ref().map_or(0, String::len);
     match error {
         Error::Rejected(WriteError::EmptyKey) => key.is_empty(),

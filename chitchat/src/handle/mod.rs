@@ -4,7 +4,7 @@
 //! the latest published snapshot. All network I/O is left to the node's task, the *driver*.
 
 mod broadcast;
-mod deferred;
+pub(crate) mod deferred;
 pub(crate) mod discovery;
 pub(crate) mod readers;
 pub(crate) mod seeds;

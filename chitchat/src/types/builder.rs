@@ -333,15 +333,6 @@ impl ChitchatConfigBuilder {
         self
     }
 
-    /// Disables the warning that `max_value_len` cannot be reached. Not part of the API.
-    ///
-    /// `chitchat-compat` raises that limit on purpose, so that only the transport's applies.
-    #[doc(hidden)]
-    pub fn __without_value_limit_warning(mut self) -> Self {
-        self.warns_of_value_limit = false;
-        self
-    }
-
     /// Sets how many [events](crate::ChitchatHandle::events) are buffered for slow readers.
     ///
     /// A reader that falls further behind receives [`Lagged`](crate::Lagged). All readers share one
@@ -372,15 +363,6 @@ impl ChitchatConfigBuilder {
     /// suspended.
     pub fn tokio_clock(mut self) -> Self {
         self.tokio_clock = true;
-        self
-    }
-
-    /// Replaces the host's wall clock with one that reads this Unix time at startup. Only for this
-    /// repository's tests; not part of the API.
-    #[cfg(feature = "__test-hooks")]
-    #[doc(hidden)]
-    pub fn __wall_clock_ms(mut self, start_ms: u64) -> Self {
-        self.wall_clock_ms = Some(start_ms);
         self
     }
 
@@ -431,6 +413,19 @@ impl ChitchatConfigBuilder {
             wall_clock_ms: self.wall_clock_ms,
         })
     }
+}
+
+/// Disables the warning that `max_value_len` cannot be reached.
+///
+/// `chitchat-compat` raises that limit on purpose, so that only the transport's applies.
+pub fn without_value_limit_warning(builder: ChitchatConfigBuilder) -> ChitchatConfigBuilder {
+    ChitchatConfigBuilder { warns_of_value_limit: false, ..builder }
+}
+
+/// Replaces the host's wall clock with one that reads this Unix time at startup.
+#[cfg(feature = "__test-hooks")]
+pub fn with_wall_clock_ms(builder: ChitchatConfigBuilder, start_ms: u64) -> ChitchatConfigBuilder {
+    ChitchatConfigBuilder { wall_clock_ms: Some(start_ms), ..builder }
 }
 
 /// Parses socket addresses, including those with a named zone. `option` names the setting in

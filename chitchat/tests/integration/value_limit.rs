@@ -1,5 +1,6 @@
 //! The explanations of the limit on a value's size.
 
+use chitchat::__internal::without_value_limit_warning;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfigBuilder, ChitchatHandle, Limits};
 use chitchat_test_support::log::Log;
@@ -54,7 +55,7 @@ async fn a_raised_limit_causes_a_warning_exactly_if_it_cannot_be_reached() {
 async fn a_limit_that_the_user_has_not_raised_causes_no_warning() {
     let log = Log::start("", Level::INFO);
     start(virtual_node("a"), 65_507).await;
-    start(with_limits(16 * MIB, 16 * MIB).__without_value_limit_warning(), 65_507).await;
+    start(without_value_limit_warning(with_limits(16 * MIB, 16 * MIB)), 65_507).await;
     assert_eq!(warnings(&log), [""; 0]);
 }
 

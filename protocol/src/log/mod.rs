@@ -39,7 +39,7 @@ pub(crate) use forget::{ForgetRequest, ForgetRequests};
 pub use head::Head;
 pub(crate) use head::Owner;
 pub(crate) use hidden::is_hidden;
-pub use own_log::{Draft, Writes};
+pub use own_log::{Draft, ListedWrite, Writes};
 pub(crate) use own_log::{InitialEntry, OwnLimits, OwnLog};
 pub(crate) use reserved::*;
 pub(crate) use store::SLICE_ENTRIES;

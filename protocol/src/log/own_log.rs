@@ -32,7 +32,7 @@ use crate::log::store::trash::Bin;
 use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
-pub use bulk::Writes;
+pub use bulk::{ListedWrite, Writes};
 pub use draft::Draft;
 use expiry::LargeExpiry;
 pub(crate) use room::OwnLimits;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use chitchat::__internal::with_wall_clock_ms;
 use chitchat::quic::__internal::on_network;
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::transport::connections::ConnectionSender;
@@ -122,11 +123,11 @@ impl Host {
     ) -> ChitchatHandle {
         let elapsed_ms = self.network.started_at.elapsed().as_millis() as u64;
         let random_seed = self.network.state().next_seed();
-        let config = configure(ChitchatConfig::builder(CLUSTER, node_id))
+        let builder = configure(ChitchatConfig::builder(CLUSTER, node_id));
+        let config = with_wall_clock_ms(builder, START_MS + elapsed_ms)
             .listen([self.addr()])
             .random_seed(random_seed)
             .tokio_clock()
-            .__wall_clock_ms(START_MS + elapsed_ms)
             .build()
             .expect("the settings are valid");
 

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use chitchat::__backlog::{Delivery, Id, Position, Queue, Queued, Timestamp};
+use chitchat::__internal::backlog::{Delivery, Id, Position, Queue, Queued, Timestamp};
 use chitchat_admin::api::Broadcast;
 
 use super::handled::{Handled, Newest, fingerprint};

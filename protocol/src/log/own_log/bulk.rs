@@ -27,9 +27,19 @@ pub enum Writes<'a> {
     Prefix(&'a str, &'a [(String, String)]),
     /// See [`Node::apply_batch`](crate::Node::apply_batch).
     Batch(&'a Batch),
-    /// Keys in the order of writing, each with its value, or `None` to delete it, and its time to
-    /// live. Each write that changes its key takes a version, even if a later one replaces it.
-    List(&'a [(String, Option<String>, Option<Duration>)]),
+    /// Writes in order. Each that changes its key takes a version, even if a later one replaces it.
+    List(&'a [ListedWrite]),
+}
+
+/// One write of a [`Writes::List`].
+#[derive(Clone, Debug)]
+pub struct ListedWrite {
+    /// The key.
+    pub key: String,
+    /// The value, or `None` to delete the key.
+    pub value: Option<String>,
+    /// The time to live, if the key expires.
+    pub ttl: Option<Duration>,
 }
 
 /// One write, in the form to which all kinds of [`Writes`] are converted.
@@ -63,7 +73,11 @@ impl<'a> Writes<'a> {
             }
             Writes::List(writes) => writes
                 .iter()
-                .map(|(key, value, ttl)| Write { key, value: value.as_deref(), ttl: *ttl })
+                .map(|ListedWrite { key, value, ttl }| Write {
+                    key,
+                    value: value.as_deref(),
+                    ttl: *ttl,
+                })
                 .collect(),
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::error::WriteError;
 use crate::exceeded::{NoRoom, SizeSetting};
 use crate::limits::Limits;
-use crate::log::OwnLimits;
 use crate::log::{InitialEntry, OwnLog, SLICE_ENTRIES, VersionedValue, Writes};
+use crate::log::{ListedWrite, OwnLimits};
 use crate::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -332,8 +332,13 @@ fn replaced_prefix_holds_exactly_the_new_entries() {
 #[test]
 fn the_tombstone_of_a_key_that_one_list_sets_and_deletes_counts_for_the_limits() {
     let mut own = own_with(Limits { max_keys_per_node: 2, ..Limits::default() });
-    let set_and_delete =
-        |key: &str| [Some("1".to_owned()), None].map(|value| (key.to_owned(), value, None));
+    let set_and_delete = |key: &str| {
+        [Some("1".to_owned()), None].map(|value| ListedWrite {
+            key: key.to_owned(),
+            value,
+            ttl: None,
+        })
+    };
     assert_eq!(own.write_all(Writes::List(&set_and_delete("a")), at(0)), Ok(2));
     let full = own.write_all(Writes::List(&set_and_delete("b")), at(0));
     assert_eq!(full, Err(WriteError::TooManyKeys { limit: 2, cause: full_with(50) }));
