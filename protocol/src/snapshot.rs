@@ -202,8 +202,10 @@ impl NodeState {
         prefix: &'a str,
         start: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a VersionedValue)> {
+        // An empty string has a dangling pointer, with which `starts_with` is many times slower on
+        // some processors.
         NodeState::readable(&self.entries, start.max(prefix))
-            .take_while(move |(key, _)| key.starts_with(prefix))
+            .take_while(move |(key, _)| prefix.is_empty() || key.starts_with(prefix))
             .filter(move |(key, _)| !is_hidden(key, prefix))
     }
 
