@@ -145,10 +145,10 @@
 //! | follow the decoded values of the live nodes, such as their endpoints | [`watch_key`](ChitchatHandle::watch_key), [`watch_prefix`](ChitchatHandle::watch_prefix) |
 //! | react when anything else that you derive from the snapshot changes | [`watch`](ChitchatHandle::watch) |
 //! | assign keys or a leader role to nodes | [`rank`] |
-//! | react when a node joins, fails or leaves | [`events`](ChitchatHandle::events) |
-//! | follow the set of live nodes | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) |
+//! | react when a node joins, fails or leaves | [`live_nodes_watcher`](ChitchatHandle::live_nodes_watcher) with [`diff_members`](protocol::diff_members) |
 //! | react to any change | [`watcher`](ChitchatHandle::watcher) |
 //! | react to key changes | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to run a callback |
+//! | maintain an index of the live nodes' keys | [`subscribe`](ChitchatHandle::subscribe) with [`live_only`](PrefixSubscription::live_only) |
 //! | send a message to all nodes | [`broadcast`](ChitchatHandle::broadcast), [`broadcasts`](ChitchatHandle::broadcasts) |
 //! | see every change | [`events`](ChitchatHandle::events) |
 //! | serialize what you read | snapshots, events, notices and counters implement `Serialize` and `Deserialize`; [as JSON](ClusterStateSnapshot#as-json) |

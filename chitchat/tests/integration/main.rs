@@ -7,6 +7,8 @@ mod broadcast;
 mod common;
 mod config;
 mod discovery;
+#[cfg(feature = "testing")]
+mod guide;
 mod large_changes;
 mod layers;
 mod lifecycle;
@@ -19,7 +21,6 @@ mod mirror;
 mod multiplexed;
 mod placement;
 mod streams;
-#[cfg(feature = "testing")]
 #[cfg(feature = "testing")]
 mod testing;
 mod threads;

@@ -24,6 +24,8 @@ use crate::shared::waiter::Waiter;
 #[non_exhaustive]
 pub enum KeyEvent {
     /// A key was set, or its owner has appeared with it.
+    ///
+    /// With [`live_only`](PrefixSubscription::live_only), also when its owner recovers.
     Set {
         /// The node that owns the key.
         owner: ChitchatId,
@@ -35,6 +37,8 @@ pub enum KeyEvent {
         version: u64,
     },
     /// A key was deleted or has expired, or its owner was removed.
+    ///
+    /// With [`live_only`](PrefixSubscription::live_only), also when its owner dies or leaves.
     Deleted {
         /// The node that owns the key.
         owner: ChitchatId,
@@ -51,8 +55,8 @@ pub enum KeyEvent {
 /// - When a node joins, there is a [`KeyEvent::Set`] for each of its keys.
 /// - When a node is removed, or replaced by its next generation, there is a [`KeyEvent::Deleted`]
 ///   for each.
-/// - A node that dies or leaves keeps its keys until it is removed. To follow only the keys of
-///   live nodes, use [`watch_prefix`](crate::ChitchatHandle::watch_prefix).
+/// - A node that dies or leaves keeps its keys until it is removed, unless you call
+///   [`live_only`](Self::live_only).
 ///
 /// Starting from [`with_existing`](Self::with_existing), the changes always lead to the current
 /// snapshot. Changes of one node's keys come in the order of its writes.
@@ -96,6 +100,8 @@ struct Position {
     seen: Option<Arc<ClusterStateSnapshot>>,
     /// The changes that lead to `seen`, and have not been read yet.
     changes: Changes,
+    /// Whether nodes that are not alive count as having no keys.
+    is_live_only: bool,
 }
 
 /// The outcome of moving a subscription to the latest snapshot.
@@ -113,6 +119,7 @@ impl PrefixSubscription {
             published: Arc::clone(published),
             seen: Some(Arc::clone(&published.newest().snapshot)),
             changes: Changes::default(),
+            is_live_only: false,
         };
         Self { prefix, waiter: Waiter::new(&published.changed), position }
     }
@@ -121,6 +128,20 @@ impl PrefixSubscription {
     #[must_use]
     pub fn with_existing(mut self) -> Self {
         self.position.seen = None;
+        self
+    }
+
+    /// Treats a node that is not alive as having no keys. Call this before the first read.
+    ///
+    /// When a node dies or leaves, there is a [`KeyEvent::Deleted`] for each of its keys, and if it
+    /// recovers, a [`KeyEvent::Set`]. Together with [`with_existing`](Self::with_existing), the
+    /// changes lead to the keys of [`live_nodes`](ClusterStateSnapshot::live_nodes).
+    ///
+    /// Use this to maintain an index of the live nodes' keys, at a cost that depends only on what
+    /// changes. The [guide](crate::guide#build-an-index) shows how.
+    #[must_use]
+    pub fn live_only(mut self) -> Self {
+        self.position.is_live_only = true;
         self
     }
 
@@ -187,7 +208,8 @@ impl Position {
             return newest.ended.is_some().then_some(Advance::NodeStopped);
         }
 
-        self.changes = Changes::of_keys(before.as_deref(), &newest.snapshot, prefix);
+        let compare = if self.is_live_only { Changes::of_live_keys } else { Changes::of_keys };
+        self.changes = compare(before.as_deref(), &newest.snapshot, prefix);
         Some(Advance::NewSnapshot)
     }
 }
