@@ -11,6 +11,7 @@ mod apart;
 mod args;
 mod delay_line;
 mod heap;
+mod index;
 mod machine;
 mod readers;
 mod report;
@@ -61,6 +62,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Readers(args) => {
             print_each(readers::measure(&args)?.into_iter().map(Ok), args.json)
         }
+        Command::Index(args) => print_each([index::measure(&args)], args.json),
         Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),
     }
 }

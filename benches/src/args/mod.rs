@@ -14,7 +14,7 @@ pub(crate) use each::{
     Churn, Condition, Converge, Detect, FalseDeaths, Join, Memory, MemoryOf, Peers, ScaleKeys,
     SlowLink, Steady,
 };
-pub(crate) use readers::Readers;
+pub(crate) use readers::{Index, Readers};
 
 /// Compares the costs of chitchat with those of the original, chitchat 0.13 from crates.io.
 ///
@@ -44,6 +44,8 @@ pub(crate) enum Command {
     Broadcast(Broadcasts),
     /// A node reads JSON values: the CPU time per update with `watch_prefix` and with `watch`.
     Readers(Readers),
+    /// A node indexes the keys of all others: the CPU time of the guide's index and of `subscribe`.
+    Index(Index),
 }
 
 #[derive(Clone, Debug, Subcommand)]
