@@ -196,7 +196,8 @@ impl NodeState {
     }
 
     /// Returns the rest of [`iter_prefix`](Self::iter_prefix), from the key `start` on.
-    #[doc(hidden)]
+    ///
+    /// Use this to read a large state in pages.
     pub fn iter_prefix_from<'a>(
         &'a self,
         prefix: &'a str,
