@@ -8,6 +8,9 @@ pub(crate) async fn drain_and_leave(
     // Keep serving: peers send requests until the deletion has reached them.
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     finish_requests.await;
-    node.leave().await?; // otherwise, peers see a crash
+    let outcome = node.leave().await?; // otherwise, peers see a crash
+    if outcome.confirmed == 0 && outcome.needed > 0 {
+        tracing::warn!("no peer has confirmed the leave, so the last writes may be lost");
+    }
     node.shutdown().await
 }

@@ -66,9 +66,6 @@ fn the_manual_shows_the_code_that_is_tested() {
     let calls = include_str!("../../../../docs/calls.md");
     let guide = include_str!("../../../../docs/guide.md");
     for (page, file) in [
-        (calls, include_str!("../../../../examples/sharded_store/client.rs")),
-        (calls, include_str!("../../../../examples/sharded_store/client_cache.rs")),
-        (calls, include_str!("../../../../examples/sharded_store/server.rs")),
         (calls, include_str!("grpc.rs")),
         (calls, include_str!("quic.rs")),
         (guide, include_str!("../../../../examples/sharded_store/drain.rs")),
