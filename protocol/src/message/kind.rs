@@ -19,11 +19,7 @@ use crate::log::LogDelta;
 use crate::message::{Gossip, Header, Part};
 use crate::wire::{Annex, Held, Version};
 
-/// The annex with which a request or its reply announces that its sender understands direct pushes
-/// (rule N8). Older nodes ignore it in these messages.
-pub(crate) const ACCEPTS_DIRECT: &Annex = &Annex::Busy;
-
-/// The `part.index` of a direct push. Older nodes ignore that field in a push.
+/// The `part.index` of a direct push.
 const DIRECT_INDEX: u32 = 1;
 
 /// What a gossip message means.
@@ -193,13 +189,6 @@ impl<'m> GossipKind<'m> {
             }
             _ => None,
         }
-    }
-
-    /// Returns whether a message of this kind with this annex [announces](ACCEPTS_DIRECT) that its
-    /// sender understands direct pushes.
-    pub(crate) fn accepts_direct(self, annex: Option<&Annex>) -> bool {
-        matches!(self, GossipKind::Request(_) | GossipKind::Reply(_))
-            && annex == Some(ACCEPTS_DIRECT)
     }
 
     /// Returns the token in the message's header, if this kind carries one.

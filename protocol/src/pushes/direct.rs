@@ -21,7 +21,7 @@ pub(super) fn is_suitable(
     let now = inputs.now;
     let members = recipients.all().map(|(_, member)| member);
 
-    // An older node would forward the push, and a relay may have a path that this node lacks.
+    // A relay may have a path that this node lacks.
     let is_ready = |(_, member): &Recipient<'_>| accepts_direct_push(member, inputs);
     let are_ready = !recipients.expects_gaps && recipients.direct.iter().all(is_ready);
 
@@ -35,7 +35,7 @@ pub(super) fn is_suitable(
     are_ready && is_uplink_clear && bytes <= max_burst(members, inputs)
 }
 
-/// Returns whether a member understands direct pushes, and has an open path that suits them.
+/// Returns whether a member has an open path that suits direct pushes.
 ///
 /// A byte stream does not, because it never drops a small push. If the member cannot keep up, every
 /// writer's connection to it would have a backlog, and none could carry its heartbeats in time.
@@ -43,7 +43,7 @@ fn accepts_direct_push(member: &Member, inputs: Inputs<'_>) -> bool {
     let contact = &member.contact;
     let is_byte_stream = inputs.link.has_congestion_control() && !contact.is_multiplexed;
 
-    contact.accepts_direct && contact.reach.is_connected(inputs.now) && !is_byte_stream
+    contact.reach.is_connected(inputs.now) && !is_byte_stream
 }
 
 /// Returns how many bytes this node sends to these members without waiting for a confirmation.

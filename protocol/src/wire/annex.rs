@@ -39,7 +39,7 @@ pub(crate) enum Annex {
     /// The source has more, but sends none of it now. Either it is serving other readers first, or
     /// the reader has not validated its address, or has asked to end the reply.
     ///
-    /// In an ordinary exchange, it is [`ACCEPTS_DIRECT`](crate::message::ACCEPTS_DIRECT) instead.
+    /// It has no meaning in any other message, where recipients must ignore it.
     Busy,
 }
 

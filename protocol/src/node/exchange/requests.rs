@@ -10,7 +10,7 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 
 use crate::digest::{Digest, Layout, LogState, MemberSet};
-use crate::message::{ACCEPTS_DIRECT, Content, Gossip, Header, Message, Token, Window};
+use crate::message::{Content, Gossip, Header, Message, Token, Window};
 use crate::node::exchange::draft::DigestDraft;
 use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
@@ -197,7 +197,7 @@ fn encode_request(
     let gossip = Gossip::request(Some(have), Vec::new(), options.window);
     let header = Header { nonce, ..header.clone() };
     Message { header, content: Content::Gossip(gossip) }
-        .encode_with_annex(Some(ACCEPTS_DIRECT), &EncodeOptions::in_version(options.version))
+        .encode_with(&EncodeOptions::in_version(options.version))
 }
 
 impl Node {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use crate::digest::Digest;
 use crate::event::Notice;
-use crate::message::{ACCEPTS_DIRECT, Content, Gossip, Header, Message, Part, SenderEntry, Window};
+use crate::message::{Content, Gossip, Header, Message, Part, SenderEntry, Window};
 use crate::node::exchange::train::{Train, TrainBudget};
 use crate::node::{Node, Target};
 use crate::transfers::{LogToSend, OversizedEntry, PendingLog};
@@ -197,10 +197,8 @@ impl Node {
             let gossip = Gossip { part, ..gossip };
 
             let header = first_header.take().unwrap_or_else(|| bare.clone());
-            let is_first_of_reply = gossip.is_reply && part.index == 0;
-            let annex = is_first_of_reply.then_some(ACCEPTS_DIRECT);
             Message { header, content: Content::Gossip(gossip) }
-                .encode_with_annex(annex, &EncodeOptions::in_version(version))
+                .encode_with(&EncodeOptions::in_version(version))
         };
         let messages = train.messages.into_iter().enumerate().map(encode).collect();
         Encoded { messages, rest, too_large: train.too_large }

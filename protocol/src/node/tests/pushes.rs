@@ -143,14 +143,13 @@ fn only_writes_cause_pushes_and_each_causes_few() {
     assert_eq!(sent, 29 + 30 * 2, "one push to each other node, and two lists of each");
 }
 
-/// An older node would forward a direct push like any other.
 #[test]
-fn only_nodes_that_have_announced_it_get_direct_pushes() {
-    let pushed_by_writer = |of_others| {
-        let mut versions = vec![of_others; 14];
-        versions[0] = range(1, 2);
-        let mut net = Net::with(1, &versions);
-        net.node_mut(0).config.push_bytes_per_second = 4 << 20;
+fn only_a_writer_on_a_fast_network_pushes_directly() {
+    let pushed_by_writer = |is_fast| {
+        let mut net = Net::with(1, &[range(1, 2); 14]);
+        if is_fast {
+            net.node_mut(0).config.push_bytes_per_second = 4 << 20;
+        }
         net.settle();
         net.run_for(INTERVAL * 60);
 
@@ -161,8 +160,8 @@ fn only_nodes_that_have_announced_it_get_direct_pushes() {
         pushes(&net).filter(|sent| sent.from == 0).count()
     };
 
-    assert_eq!(pushed_by_writer(range(1, 2)), 13);
-    assert!(pushed_by_writer(range(1, 1)) < 10);
+    assert_eq!(pushed_by_writer(true), 13);
+    assert!(pushed_by_writer(false) < 10);
 }
 
 #[test]

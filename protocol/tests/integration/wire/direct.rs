@@ -1,4 +1,4 @@
-//! Direct pushes and their announcement, with messages that real nodes have sent.
+//! Direct pushes, with messages that real nodes have sent.
 //!
 //! Like `transfers.json`, `direct.json` is a recording, and is only written if it is missing.
 
@@ -13,8 +13,7 @@ use super::transfers::{assert_reads, decode_all};
 use super::{compare, decode_in_python, hex, path, read_vectors};
 
 const FILE: &str = "direct.json";
-const ROLES: [&str; 4] =
-    ["announcing reply", "announcing request", "direct push", "direct stream offer"];
+const ROLES: [&str; 2] = ["direct push", "direct stream offer"];
 
 /// The last messages from the first of twelve nodes on a fast network, which makes two writes.
 fn record() -> Vec<Vec<u8>> {
@@ -61,19 +60,14 @@ fn record() -> Vec<Vec<u8>> {
 /// Which of [`ROLES`] a decoded message has.
 fn role(message: &Value) -> Option<&'static str> {
     let body = &message["body"];
-    let is_reply = body["is_reply"] == true;
-    let is_direct = !is_reply && body["wants"] == 0 && body["part"]["index"] == 1;
+    let is_direct = body["is_reply"] == false && body["wants"] == 0 && body["part"]["index"] == 1;
 
-    match (body["annex"]["kind"] == "busy", body["part"]["more"] == true) {
-        (true, _) if is_reply => body["have"].is_object().then_some("announcing reply"),
-        (true, _) => Some("announcing request"),
-        (false, true) => is_direct.then_some("direct stream offer"),
-        (false, false) => is_direct.then_some("direct push"),
-    }
+    let has_stream = body["part"]["more"] == true;
+    is_direct.then_some(if has_stream { "direct stream offer" } else { "direct push" })
 }
 
 #[test]
-fn real_nodes_announce_and_send_direct_pushes() {
+fn real_nodes_send_direct_pushes() {
     let sent = record();
     let Some(read) = decode_all("recorded-direct.json", &sent) else { return };
 
