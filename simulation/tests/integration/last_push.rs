@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{LinkLimits, Timestamp};
+use chitchat_protocol::LinkLimits;
 use chitchat_simulation::{Sim, for_seeds, text_of};
 
 /// With what is left of the budget, the second write could only be offered.
@@ -20,8 +20,7 @@ fn the_last_push_has_a_fresh_budget() {
                 sim.set(1, key, &text_of(3_000, seed));
             }
             if has_last_push {
-                // This calls `push_before_stop`, which older commits lack (see `.ci/fingerprints`).
-                sim.with(1, |node, _| node.handle_timeout(Timestamp::MAX));
+                sim.with(1, |node, _| node.push_before_stop());
             }
             sim.kill(1);
 

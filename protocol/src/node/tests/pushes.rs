@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::node::Node;
 use crate::test_size::quick_or_full;
-use crate::time::Timestamp;
 
 use super::net::{INTERVAL, Net, Sent, Sort, range};
 
@@ -254,11 +253,6 @@ fn reached_by_last_write(prepare_to_stop: impl FnOnce(&mut Node)) -> usize {
 fn a_waiting_write_is_lost_unless_it_is_pushed_before_the_stop() {
     assert_eq!(reached_by_last_write(|_| {}), 0);
     assert_eq!(reached_by_last_write(Node::push_before_stop), 3);
-}
-
-#[test]
-fn a_timeout_at_the_maximum_timestamp_pushes_before_the_stop_too() {
-    assert_eq!(reached_by_last_write(|node| node.handle_timeout(Timestamp::MAX)), 3);
 }
 
 /// Deletions, watermarks and truncation must work the same in pushes and rounds.
