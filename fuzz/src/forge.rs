@@ -25,7 +25,7 @@ pub(crate) struct Facts {
 
 /// Reserved keys of the protocol, and ordinary ones.
 const KEYS: [&str; 8] = ["\0initial", "\0status", "\0addrs", "\0protocol", "a", "b", "k", "z"];
-const VALUES: [&str; 6] = ["1", "3", "left", "10.0.0.9:7280", "1-2", "some other value"];
+const VALUES: [&str; 6] = ["1", "3", "left", "10.0.0.9:7280", "2-3", "some other value"];
 const NAMES: [&str; 6] = ["node-0", "node-1", "other", "p", "q", "r"];
 
 /// Creates a message of any kind. The puppet remembers its claims, so that it can continue.

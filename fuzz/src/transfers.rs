@@ -1,5 +1,4 @@
-//! Hostile sources and readers of long logs: the offers, pulls, pieces and busy replies of wire
-//! version 2.
+//! Hostile sources and readers of long logs: offers, pulls, pieces and busy replies.
 //!
 //! A piece counts only in reply to a pull, and a pull follows only an offer. So each step reads what
 //! the node has sent, and is honest unless the input asks for a lie. Annexes are written here as
@@ -41,8 +40,7 @@ impl AnnexKind {
         let bare_len = message.encode_with(&EncodeOptions::plain()).len() - ENVELOPE_LEN;
         match frame.plain_body_len() - bare_len {
             0 => None,
-            // In an exchange, this byte announces support for direct pushes.
-            1 => (gossip.is_reply && gossip.have.is_none()).then_some(AnnexKind::Busy),
+            1 => Some(AnnexKind::Busy),
             _ if gossip.is_reply => Some(AnnexKind::Piece),
             _ => Some(AnnexKind::Pull),
         }
@@ -82,8 +80,7 @@ impl TransferPeer {
     fn send(&mut self, sim: &mut Sim, echo: u64, gossip: Gossip<'static>, annex: &[u64]) {
         self.puppet.nonce += 1;
         let message = self.puppet.message(self.puppet.nonce, echo, Content::Gossip(gossip));
-        let options = EncodeOptions::plain().with_version(2).expect("this build has version 2");
-        let mut bytes = message.encode_with(&options);
+        let mut bytes = message.encode_with(&EncodeOptions::plain());
         for mut number in annex.iter().copied() {
             while number >= 0x80 {
                 bytes.push(number as u8 | 0x80);

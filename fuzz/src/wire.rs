@@ -2,7 +2,9 @@
 
 use chitchat_protocol::DecodeError;
 use chitchat_protocol::message::Message;
-use chitchat_protocol::wire::{DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Packet};
+use chitchat_protocol::wire::{
+    DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Packet, WIRE_VERSION_MIN,
+};
 
 use crate::memory;
 
@@ -45,7 +47,9 @@ pub fn wire_packet_with(data: &[u8], encode: impl Fn(&Packet<'_>) -> Vec<u8>) {
 /// Takes the input for a serialized packet. If it is one, its bytes must be a message.
 fn deserialize_packet(data: &[u8]) {
     let packets = [serde_json::from_slice(data).ok(), postcard::from_bytes(data).ok()];
-    for packet in packets.iter().flatten().map(Packet::encode) {
+    // A stored packet may have a version that nodes no longer read.
+    let is_current = |packet: &&Packet<'_>| packet.envelope().version >= WIRE_VERSION_MIN;
+    for packet in packets.iter().flatten().filter(is_current).map(Packet::encode) {
         Packet::decode(&packet, &DecodeLimits::new(usize::MAX)).expect("it was checked");
     }
 }
@@ -69,12 +73,8 @@ pub fn wire_decode_with(
     let Ok(message) = frame.message() else { return };
     assert_ne!(frame.kind(), Kind::Unsupported, "it carries no message");
     assert_eq!(message.header.nonce, envelope.nonce);
-    // Later versions have kinds that earlier ones lack.
-    let in_version =
-        |options: EncodeOptions| options.with_version(frame.version()).expect("it was read");
-    let plain = message.encode_with(&in_version(EncodeOptions::plain()));
+    let plain = message.encode_with(&EncodeOptions::plain());
     for options in [EncodeOptions::default(), EncodeOptions::plain()] {
-        let options = in_version(options);
         let bytes = message.encode_with(&options);
         assert!(bytes.len() <= plain.len(), "compressed for nothing");
         let again = decode(&bytes).expect("what was encoded can be decoded");

@@ -116,12 +116,9 @@ fn kept_inputs_find_a_decoder_that_loses_the_last_delta() {
 #[test]
 fn kept_inputs_find_an_encoder_that_loses_the_annex() {
     found("wire_decode", |data| {
-        chitchat_fuzz::wire_packet_with(data, |packet| {
-            let options = EncodeOptions::plain().with_version(2).unwrap();
-            match packet.message().filter(|_| packet.envelope().version == 2) {
-                Some(message) => message.encode_with(&options),
-                None => packet.encode(),
-            }
+        chitchat_fuzz::wire_packet_with(data, |packet| match packet.message() {
+            Some(message) => message.encode_with(&EncodeOptions::plain()),
+            None => packet.encode(),
         });
     });
 }

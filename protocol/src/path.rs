@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::Token;
-use crate::wire::{Version, VersionRange};
+use crate::wire::VersionRange;
 
 /// The route by which a message arrived, and along which a reply can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,17 +87,14 @@ pub(crate) struct ValidatedPeer {
 impl ValidatedPeer {
     /// Returns a member at its last validated address, as a source for transfers of large logs.
     ///
-    /// Returns `None` if there is no such address, or the member does not support transfers.
+    /// Returns `None` if there is no such address.
     pub(crate) fn of(node_id: &NodeId, member: &Member) -> Option<ValidatedPeer> {
         let contact = &member.contact;
-        let peer = ValidatedPeer {
+        Some(ValidatedPeer {
             node_id: node_id.clone(),
             path: contact.path?,
             token: contact.token,
             versions: contact.versions?,
-        };
-
-        // Wire version 1 would treat the request for a transfer (a *pull*) as ordinary gossip.
-        peer.versions.contains(Version::V2 as u8).then_some(peer)
+        })
     }
 }

@@ -237,7 +237,7 @@ impl Puppet {
     /// The puppet's own log with these keys.
     pub fn own_log(&mut self, keys: &[(&str, &str)]) -> LogDelta<'static> {
         // Every node has at least one entry of the protocol itself.
-        let log: Vec<_> = [("\0wire", "1-1")].into_iter().chain(keys.iter().copied()).collect();
+        let log: Vec<_> = [("\0wire", "2-2")].into_iter().chain(keys.iter().copied()).collect();
         self.version = log.len() as u64;
         self.signed(Puppet::delta(&self.node_id, self.incarnation, self.heartbeat, 0, &log))
     }

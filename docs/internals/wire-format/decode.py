@@ -18,7 +18,7 @@ import unicodedata
 
 MAGIC = b"\xc8\x17"
 ENVELOPE_LEN = 31
-VERSIONS = (1, 2)
+VERSIONS = (2,)
 COMPRESSED = 1
 MAX_VERSION = 1 << 62
 MAX_ID_LEN = 255
@@ -275,7 +275,7 @@ def decode(message):
     if kind != 0:
         reader = Body(plain)
         body = reader.read(KINDS[kind])
-        if version >= 2 and KINDS[kind] == "gossip":
+        if KINDS[kind] == "gossip":
             body["annex"] = annex(reader) if reader.left() else None
         if reader.left():
             raise malformed("extra bytes after the message")

@@ -128,7 +128,7 @@ impl LogDelta<'_> {
 
     /// Returns whether this is an *offer*: a head without entries.
     ///
-    /// An offer invites the recipient to request that state (rule T1). It requires wire version 2.
+    /// An offer invites the recipient to request that state (rule T1).
     pub(crate) fn is_offer(&self) -> bool {
         (self.from, self.to) == (0, 0) && self.kept.is_empty() && self.entries.is_empty()
     }

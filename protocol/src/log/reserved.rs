@@ -51,8 +51,6 @@ pub(crate) fn encode_addrs(addrs: &[SocketAddr]) -> String {
 }
 
 /// Marks a *candidate*: an address that peers only use to test its address family (rule P9).
-///
-/// Older nodes cannot parse an address with this mark, and skip it.
 const CANDIDATE: char = '?';
 
 /// Appends candidates to encoded addresses.

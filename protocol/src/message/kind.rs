@@ -17,7 +17,7 @@
 use crate::digest::Digest;
 use crate::log::LogDelta;
 use crate::message::{Gossip, Header, Part};
-use crate::wire::{Annex, Held, Version};
+use crate::wire::{Annex, Held};
 
 /// The `part.index` of a direct push.
 const DIRECT_INDEX: u32 = 1;
@@ -107,19 +107,18 @@ pub(crate) struct PullReply {
 pub(crate) struct Token(u64);
 
 impl<'m> GossipKind<'m> {
-    /// Classifies a received message, which was encoded in wire version `version`.
+    /// Classifies a received message.
     pub(crate) fn of(
         header: &Header<'_>,
         gossip: &'m Gossip<'m>,
         annex: Option<&'m Annex>,
-        version: Version,
         echo: Echo,
     ) -> GossipKind<'m> {
         let window = Window(usize::try_from(gossip.wants).unwrap_or(usize::MAX));
 
         if gossip.is_reply {
             return if echo.is_pull {
-                GossipKind::of_pull_reply(gossip, annex, version, echo)
+                GossipKind::of_pull_reply(gossip, annex, echo)
             } else {
                 GossipKind::Reply(window)
             };
@@ -141,14 +140,8 @@ impl<'m> GossipKind<'m> {
         }
     }
 
-    fn of_pull_reply(
-        gossip: &Gossip<'_>,
-        annex: Option<&Annex>,
-        version: Version,
-        echo: Echo,
-    ) -> GossipKind<'m> {
-        // A reply in version 1 is ordinary gossip, in which `wants` asks for a follow-up.
-        let is_stream = gossip.wants > 0 && version >= Version::V2;
+    fn of_pull_reply(gossip: &Gossip<'_>, annex: Option<&Annex>, echo: Echo) -> GossipKind<'m> {
+        let is_stream = gossip.wants > 0;
         let max_credit = is_stream.then_some(gossip.wants);
         let reply = PullReply { is_trial: echo.is_trial, max_credit };
 

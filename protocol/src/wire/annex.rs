@@ -1,4 +1,4 @@
-//! The annex: extra fields that wire version 2 appends to a gossip message during a transfer.
+//! The annex: extra fields that are appended to a gossip message during a transfer.
 //!
 //! A *transfer* moves a large part of a log from a *source* to a *reader*, which requests it with a
 //! *pull*. A value that does not fit into one message is sent in *pieces* (rules T1 and T4).

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use crate::error::DecodeError;
 use crate::message::{Content, Header, Message};
-use crate::wire::{Annex, Body, DecodeLimits, Packet, Version, VersionRange, compress, message};
+use crate::wire::{Annex, Body, DecodeLimits, Packet, VersionRange, compress, message};
 
 /// The first bytes of every message.
 ///
@@ -19,6 +19,9 @@ const MAGIC: [u8; 2] = [0xC8, 0x17];
 
 /// Length of the envelope in bytes.
 pub(crate) const ENVELOPE_LEN: usize = 31;
+
+/// The offset of the wire version in the envelope.
+const VERSION_OFFSET: usize = MAGIC.len();
 
 /// Flag: the body is compressed.
 pub(super) const COMPRESSED: u8 = 1;
@@ -123,9 +126,9 @@ impl Envelope {
     }
 
     /// Creates the envelope for an uncompressed message with this header.
-    pub(super) fn new(kind: Kind, version: Version, header: &Header<'_>) -> Envelope {
+    pub(super) fn new(kind: Kind, version: u8, header: &Header<'_>) -> Envelope {
         Envelope {
-            version: version as u8,
+            version,
             kind: kind as u8,
             flags: 0,
             min_version: header.versions.oldest(),
@@ -145,23 +148,17 @@ impl Envelope {
     }
 
     /// Validates the envelope for a node that supports the wire versions in `reads`.
-    ///
-    /// Returns the kind, and the wire version of the body if that kind has one.
-    pub(super) fn check(
-        &self,
-        reads: VersionRange,
-    ) -> Result<(Kind, Option<Version>), DecodeError> {
+    pub(super) fn check(&self, reads: VersionRange) -> Result<Kind, DecodeError> {
         // The sender's range is checked first, because that rule applies to all versions.
         self.versions()?;
 
         // This kind can be read in all versions, and is never answered.
         if self.kind == Kind::Unsupported as u8 {
             self.check_flags(0)?;
-            return Ok((Kind::Unsupported, None));
+            return Ok(Kind::Unsupported);
         }
 
-        let version = Version::from_byte(self.version);
-        if version.is_none() || !reads.contains(self.version) {
+        if !reads.contains(self.version) {
             return Err(DecodeError::UnsupportedVersion {
                 version: self.version,
                 min: reads.oldest(),
@@ -170,7 +167,7 @@ impl Envelope {
         }
 
         self.check_flags(COMPRESSED)?;
-        Ok((Kind::from_byte(self.kind)?, version))
+        Kind::from_byte(self.kind)
     }
 
     fn check_flags(&self, allowed: u8) -> Result<(), DecodeError> {
@@ -218,8 +215,6 @@ impl Envelope {
 pub struct Frame<'a> {
     envelope: Envelope,
     kind: Kind,
-    /// The wire version of the body, or `None` if the kind has no body.
-    codec: Option<Version>,
     /// The wire versions that the sender reads.
     versions: VersionRange,
     /// The body after decompression.
@@ -235,7 +230,7 @@ impl<'a> Frame<'a> {
     /// must compare [`Frame::cluster_id_hash`].
     pub fn parse(bytes: &'a [u8], limits: &DecodeLimits) -> Result<Frame<'a>, DecodeError> {
         let (envelope, body) = Envelope::split(bytes)?;
-        let (kind, codec) = envelope.check(limits.versions)?;
+        let kind = envelope.check(limits.versions)?;
         let versions = envelope.versions()?;
         if kind == Kind::Unsupported && !body.is_empty() {
             return Err(DecodeError::Malformed("an unsupported response with a body"));
@@ -250,7 +245,7 @@ impl<'a> Frame<'a> {
             Cow::Borrowed(body)
         };
 
-        Ok(Frame { envelope, kind, codec, versions, body })
+        Ok(Frame { envelope, kind, versions, body })
     }
 
     /// Decodes the whole body, including the parts that belong to a transfer.
@@ -261,15 +256,11 @@ impl<'a> Frame<'a> {
     pub fn packet(&self) -> Result<Packet<'_>, DecodeError> {
         let Envelope { version, flags, cluster_id_hash, nonce, echo, .. } = self.envelope;
 
-        let (body, annex) = match self.codec {
-            Some(codec) => {
-                let (message, annex) =
-                    message::decode(&self.envelope, self.kind, codec, &self.body)?;
-                (Body::Message(message), annex)
-            }
-            None => {
-                (Body::Unsupported { cluster_id_hash, nonce, echo, versions: self.versions }, None)
-            }
+        let (body, annex) = if self.kind == Kind::Unsupported {
+            (Body::Unsupported { cluster_id_hash, nonce, echo, versions: self.versions }, None)
+        } else {
+            let (message, annex) = message::decode(&self.envelope, self.kind, &self.body)?;
+            (Body::Message(message), annex)
         };
 
         Ok(Packet { version, compressed: flags & COMPRESSED != 0, body, annex })
@@ -364,6 +355,15 @@ pub fn encode_unsupported(cluster_id_hash: u64, echo: u64) -> Vec<u8> {
 pub(crate) fn unsupported(versions: VersionRange, cluster_id_hash: u64, echo: u64) -> Vec<u8> {
     let body = Body::Unsupported { cluster_id_hash, nonce: 0, echo, versions };
     Packet { version: versions.oldest(), compressed: false, body, annex: None }.encode()
+}
+
+/// Changes the wire version of an encoded message, so that it can be reused for another peer.
+///
+/// This is valid because a build has only one layout for the body.
+pub(crate) fn set_version(message: &mut [u8], version: u8) {
+    if let Some(byte) = message.get_mut(VERSION_OFFSET) {
+        *byte = version;
+    }
 }
 
 /// Takes the first `N` bytes.

@@ -5,7 +5,7 @@
 //!
 //! - the [`Header`], which describes the sender;
 //! - the [`Content`]: either gossip, with a digest (`have`) and deltas (`give`), or a rejection;
-//! - in wire version 2, optionally an [`Annex`], which is used in transfers of large states.
+//! - optionally an [`Annex`], which is used in transfers of large states.
 //!
 //! The header and the gossip each start with a byte of flags that say which optional fields follow.
 //! The "Body" section of `docs/internals/wire-format.md` specifies the encoding.
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Annex, Version, annex, digest, log};
+use super::{Annex, annex, digest, log};
 use crate::digest::{Digest, Scope};
 use crate::error::DecodeError;
 use crate::limits::MAX_PACKED_LEN;
@@ -79,7 +79,7 @@ impl Message<'_> {
         self.encode_with_annex(None, options)
     }
 
-    /// Encodes the message with an annex, if the wire version has one.
+    /// Encodes the message with an optional annex.
     pub(crate) fn encode_with_annex(
         &self,
         annex: Option<&Annex>,
@@ -90,9 +90,7 @@ impl Message<'_> {
 
         envelope.write(&mut out);
         encode_body(self, &mut out);
-        if let Some(annex) = annex
-            && options.version >= Version::V2
-        {
+        if let Some(annex) = annex {
             annex::encode(annex, &mut out);
         }
 
@@ -112,7 +110,7 @@ impl Message<'_> {
         }
     }
 
-    /// Decodes a message, omitting the annex of wire version 2 and any partial value.
+    /// Decodes a message, omitting the annex and any partial value.
     ///
     /// To relay messages, use [`Packet`](super::Packet) instead, or large values will never arrive.
     ///
@@ -213,7 +211,6 @@ fn check_processing_cost(body_len: usize, give: &[LogDelta<'_>]) -> Result<(), D
 pub(super) fn decode<'a>(
     envelope: &Envelope,
     kind: Kind,
-    version: Version,
     plain: &'a [u8],
 ) -> Result<(Message<'a>, Option<Annex>), DecodeError> {
     let mut decoder = Decoder::new(plain);
@@ -241,7 +238,7 @@ pub(super) fn decode<'a>(
     }
 
     // No flag announces an annex: it is whatever remains of the body.
-    let has_annex = version >= Version::V2 && kind == Kind::Gossip && !decoder.rest().is_empty();
+    let has_annex = kind == Kind::Gossip && !decoder.rest().is_empty();
     let annex = if has_annex { Some(annex::decode(&mut decoder)?) } else { None };
 
     decoder.end()?;

@@ -50,15 +50,6 @@
 //! kinds. So if you respond only to that error, you never respond to `Unsupported` with
 //! `Unsupported`.
 //!
-//! Version 2 has the messages of version 1, and appends an *annex* to those that transfer a large
-//! state. A [`Packet`] keeps the annex, whereas a [`Message`](crate::message::Message) omits it,
-//! along with any incomplete value.
-//!
-//! A program that writes its requests in version 1, as `Message::encode` does, receives whole
-//! entries once it has validated its address, by echoing the nonce of a reply. Its first request
-//! may be answered with *offers*, which are deltas without entries, unless its header says that it
-//! reads only version 1.
-//!
 //! Adding a field requires a new version. Bits and bytes that a version does not define are
 //! rejected.
 //!
@@ -67,6 +58,9 @@
 //! A body is a sequence of [postcard](https://postcard.jamesmunns.com/wire-format) values: a
 //! header, and then what the kind of the message requires. `docs/internals/wire-format.md` has the
 //! details, with test vectors and a second decoder.
+//!
+//! Messages that transfer a large state end with an *annex*. A [`Packet`] keeps it, whereas a
+//! [`Message`](crate::message::Message) omits it, along with any incomplete value.
 //!
 //! # Limits
 //!
@@ -108,18 +102,17 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 pub(crate) use annex::{Annex, Held, MAX_HELD, Piece};
-pub(crate) use envelope::unsupported;
 pub use envelope::{Envelope, Frame, Kind, encode_unsupported};
+pub(crate) use envelope::{set_version, unsupported};
 pub(crate) use log::MAX_CREDENTIAL_LEN;
 pub use options::{DecodeLimits, EncodeOptions};
 pub(crate) use packet::Body;
 pub use packet::Packet;
 pub(crate) use size::single_entry_overhead;
-pub(crate) use version::Version;
 pub use version::VersionRange;
 
 /// Oldest wire version that this build reads.
-pub const WIRE_VERSION_MIN: u8 = 1;
+pub const WIRE_VERSION_MIN: u8 = 2;
 
 /// Newest wire version that this build reads.
 pub const WIRE_VERSION_MAX: u8 = 2;

@@ -1,7 +1,7 @@
 //! Options for encoding, and limits for decoding.
 
 use crate::limits::Limits;
-use crate::wire::{Version, VersionRange};
+use crate::wire::{VersionRange, WIRE_VERSION_MIN};
 
 /// Options for encoding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct EncodeOptions {
     /// Whether to compress the body if that makes the message smaller. Default: `true`.
     pub compress: bool,
     /// The oldest version of this build, unless the recipient is known to read a later one.
-    pub(crate) version: Version,
+    pub(crate) version: u8,
 }
 
 impl EncodeOptions {
@@ -18,7 +18,7 @@ impl EncodeOptions {
     ///
     /// Use them on networks that are faster than LZ4, and in tools that compare bytes.
     pub const fn plain() -> EncodeOptions {
-        EncodeOptions { compress: false, version: Version::OLDEST }
+        EncodeOptions { compress: false, version: WIRE_VERSION_MIN }
     }
 
     /// Selects a wire version, or returns `None` if this build cannot write it.
@@ -26,25 +26,22 @@ impl EncodeOptions {
     /// ```
     /// use chitchat_protocol::wire::{EncodeOptions, WIRE_VERSION_MAX};
     ///
-    /// assert!(EncodeOptions::default().with_version(1).is_some());
+    /// assert!(EncodeOptions::default().with_version(WIRE_VERSION_MAX).is_some());
     /// assert_eq!(EncodeOptions::default().with_version(WIRE_VERSION_MAX + 1), None);
     /// ```
     pub fn with_version(self, version: u8) -> Option<EncodeOptions> {
-        if !VersionRange::BUILD.contains(version) {
-            return None;
-        }
-        Some(EncodeOptions { version: Version::from_byte(version)?, ..self })
+        VersionRange::BUILD.contains(version).then_some(EncodeOptions { version, ..self })
     }
 
     /// Returns the default options, but for writing the given wire version.
-    pub(crate) const fn in_version(version: Version) -> EncodeOptions {
+    pub(crate) const fn in_version(version: u8) -> EncodeOptions {
         EncodeOptions { compress: true, version }
     }
 }
 
 impl Default for EncodeOptions {
     fn default() -> Self {
-        EncodeOptions::in_version(Version::OLDEST)
+        EncodeOptions::in_version(WIRE_VERSION_MIN)
     }
 }
 

@@ -6,8 +6,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::error::DecodeError;
 use crate::message::Message;
 use crate::wire::{
-    Annex, DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Version, VersionRange,
+    Annex, DecodeLimits, EncodeOptions, Envelope, Frame, Kind, VersionRange, WIRE_VERSION_MAX,
 };
+
+/// The wire versions of stored packets. The oldest has the current layout, without the annex.
+const STORED_VERSIONS: VersionRange = VersionRange::new(1, WIRE_VERSION_MAX).expect("it ascends");
 
 /// A losslessly decoded message, of any [`Kind`] and any supported wire version.
 ///
@@ -34,16 +37,16 @@ use crate::wire::{
 /// signatures and credentials are hexadecimal. Nonces use all 64 bits, so tools that read numbers
 /// as floating point corrupt them.
 ///
-/// Deserialization accepts only what [`Packet::decode`] can return, and owns its data. It does not
-/// limit the length of its input.
+/// Deserialization applies the checks of [`Packet::decode`], and owns its data. It does not limit
+/// the length of its input. Stored packets stay readable after nodes have stopped using their wire
+/// version, and encode to their original bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Packet<'a> {
-    /// A wire version that this build has a codec for, unless the body is [`Body::Unsupported`].
     pub(crate) version: u8,
     pub(crate) compressed: bool,
     pub(crate) body: Body<'a>,
-    /// The extra fields of a message that belongs to a transfer. Only in wire version 2.
+    /// The extra fields of a message that belongs to a transfer.
     pub(crate) annex: Option<Annex>,
 }
 
@@ -88,8 +91,8 @@ impl<'a> Packet<'a> {
     fn encode_with(&self, compress: bool) -> Vec<u8> {
         match &self.body {
             Body::Message(message) => {
-                let version = Version::from_byte(self.version).unwrap_or(Version::OLDEST);
-                message.encode_with_annex(self.annex.as_ref(), &EncodeOptions { compress, version })
+                let options = EncodeOptions { compress, version: self.version };
+                message.encode_with_annex(self.annex.as_ref(), &options)
             }
             Body::Unsupported { .. } => {
                 let mut out = Vec::new();
@@ -176,19 +179,20 @@ impl<'a> Packet<'a> {
     /// This reuses the decoder's checks, which cover all rules of the format.
     fn check(&self) -> Result<(), String> {
         let has_message = self.message().is_some();
-        if has_message && Version::from_byte(self.version).is_none() {
+        if has_message && !STORED_VERSIONS.contains(self.version) {
             return Err(format!("this build does not write wire version {}", self.version));
         }
 
         let compress = false;
         let bytes = self.encode_with(compress);
-        let frame = Frame::parse(&bytes, &DecodeLimits::new(usize::MAX));
-        let frame = frame.map_err(|error| error.to_string())?;
+        let limits = DecodeLimits { max_decompressed_len: usize::MAX, versions: STORED_VERSIONS };
+        let frame = Frame::parse(&bytes, &limits).map_err(|error| error.to_string())?;
         let decoded = frame.packet().map_err(|error| error.to_string())?;
 
         let round_trips = decoded.body == self.body && decoded.annex == self.annex;
         let is_compressed_without_body = self.compressed && !has_message;
-        if round_trips && !is_compressed_without_body {
+        let has_stray_annex = self.version == STORED_VERSIONS.oldest() && self.annex.is_some();
+        if round_trips && !is_compressed_without_body && !has_stray_annex {
             Ok(())
         } else {
             Err(format!("wire version {} cannot express all of it", self.version))

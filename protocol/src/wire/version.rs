@@ -12,13 +12,13 @@ use crate::wire::{WIRE_VERSION_MAX, WIRE_VERSION_MIN};
 /// ```
 /// use chitchat_protocol::wire::VersionRange;
 ///
-/// let ours = VersionRange::new(1, 2).unwrap();
-/// assert_eq!(ours.newest_common(VersionRange::new(2, 5).unwrap()), Some(2));
-/// assert_eq!(ours.newest_common(VersionRange::new(3, 5).unwrap()), None);
-/// assert_eq!(VersionRange::new(2, 1), None);
+/// let ours = VersionRange::new(2, 3).unwrap();
+/// assert_eq!(ours.newest_common(VersionRange::new(3, 5).unwrap()), Some(3));
+/// assert_eq!(ours.newest_common(VersionRange::new(4, 5).unwrap()), None);
+/// assert_eq!(VersionRange::new(3, 2), None);
 /// ```
 ///
-/// Serialized as text, such as `1-2`.
+/// Serialized as text, such as `2-3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VersionRange {
     oldest: u8,
@@ -56,11 +56,6 @@ impl VersionRange {
         (self.contains(newest) && other.contains(newest)).then_some(newest)
     }
 
-    /// Returns a range with only the oldest version.
-    pub(crate) const fn oldest_only(self) -> VersionRange {
-        VersionRange { oldest: self.oldest, newest: self.oldest }
-    }
-
     /// Parses `oldest-newest`, as nodes announce it in their own log.
     pub(crate) fn from_text(text: &str) -> Option<VersionRange> {
         let (oldest, newest) = text.split_once('-')?;
@@ -84,28 +79,7 @@ impl<'de> Deserialize<'de> for VersionRange {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<VersionRange, D::Error> {
         let text = String::deserialize(deserializer)?;
         VersionRange::from_text(&text).ok_or_else(|| {
-            D::Error::custom(format!("{text:?} is not a version range, such as 1-2"))
+            D::Error::custom(format!("{text:?} is not a version range, such as 2-3"))
         })
-    }
-}
-
-/// A version that this build has a codec for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Version {
-    V1 = 1,
-    /// Adds the messages for transfers of large states: offers, and the [`Annex`](super::Annex).
-    V2 = 2,
-}
-
-impl Version {
-    /// The version for peers whose range is unknown.
-    pub(crate) const OLDEST: Version = Version::V1;
-
-    pub(crate) fn from_byte(byte: u8) -> Option<Version> {
-        match byte {
-            1 => Some(Version::V1),
-            2 => Some(Version::V2),
-            _ => None,
-        }
     }
 }

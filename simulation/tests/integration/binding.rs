@@ -248,7 +248,7 @@ fn a_verified_peer_may_close_an_exchange_over_another_connection() {
         let request = peer.request(Vec::new());
         peer.say(&mut sim, 0, &request);
         peer.addr.set_port(50_000);
-        let log = [("\0wire", "1-1"), ("key", "value")];
+        let log = [("\0wire", "2-2"), ("key", "value")];
         let delta = Puppet::delta("peer", peer.incarnation, peer.heartbeat, 0, &log);
         let follow_up = peer.follow_up(vec![delta]);
         peer.say(&mut sim, 0, &follow_up);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chitchat_protocol::digest::{Digest, Scope};
 use chitchat_protocol::message::{Content, Gossip, Message, SelfReport};
 use chitchat_protocol::wire::{
-    DecodeLimits, EncodeOptions, Envelope, Kind, VersionRange, cluster_id_hash, encode_unsupported,
+    DecodeLimits, Envelope, Kind, VersionRange, cluster_id_hash, encode_unsupported,
 };
 use chitchat_protocol::{Counters, Incarnation, LinkLimits, LogDelta, NodeStatus, Notice};
 use chitchat_simulation::{Captured, Claim, HostId, Puppet, Sim, text_of};
@@ -153,7 +153,7 @@ fn messages_of_another_cluster_are_dropped_and_counted() {
     let mut puppet = Puppet::new("stranger", 1);
     puppet.cluster_id = "another".to_owned();
     let before = counters(&sim, 0).rejected_cluster;
-    let delta = Puppet::delta("stranger", puppet.incarnation, 9, 0, &[("\0wire", "1-1")]);
+    let delta = Puppet::delta("stranger", puppet.incarnation, 9, 0, &[("\0wire", "2-2")]);
     let mut answers = Vec::new();
     for _ in 0..3 {
         let request = puppet.request(Vec::new());
@@ -347,7 +347,7 @@ fn deltas_of_superseded_incarnations_are_rejected() {
     let former = Incarnation { generation_id: current.generation_id - 1, boot: 5 };
     let before = counters(&sim, 0).rejected_superseded;
     for heartbeat in [1, 1_000_000] {
-        let old = Puppet::delta("node-3", former, heartbeat, 0, &[("\0wire", "1-1"), ("old", "x")]);
+        let old = Puppet::delta("node-3", former, heartbeat, 0, &[("\0wire", "2-2"), ("old", "x")]);
         let follow_up = puppet.follow_up(vec![old.clone()]);
         puppet.say(&mut sim, 0, &follow_up);
         let push = puppet.push(vec![old]);
@@ -482,7 +482,7 @@ fn nodes_that_only_others_have_named_keep_no_new_node_out() {
     let incarnation = puppet.incarnation;
     let invented = |number: usize| {
         let name = format!("fake-{number}");
-        Puppet::delta(&name, incarnation, 3, 0, &[("\0wire", "1-1")])
+        Puppet::delta(&name, incarnation, 3, 0, &[("\0wire", "2-2")])
     };
     let before = counters(&sim, 0).rejected_nodes;
     for first in (0..500).step_by(100) {
@@ -510,7 +510,7 @@ fn a_small_message_that_claims_a_large_body_is_rejected() {
         puppet.incarnation,
         1,
         0,
-        &[("\0wire", "1-1"), ("k", &"x".repeat(4_000))],
+        &[("\0wire", "2-2"), ("k", &"x".repeat(4_000))],
     )]);
     let before = counters(&sim, 0).rejected_malformed;
     for declared in [[0x80, 0x80, 0x80, 0x80, 0x04], [0xFF, 0xFF, 0xFF, 0xFF, 0x7F]] {
@@ -724,9 +724,7 @@ fn a_storm_of_bit_flips_on_a_live_network_does_not_keep_a_cluster_from_agreeing(
 fn every_message_of_a_cluster_can_be_decoded_and_encodes_to_the_same() {
     for captured in captured_messages() {
         let message = captured.message();
-        let version = Envelope::parse(&captured.bytes).expect("an envelope").version;
-        let options = EncodeOptions::default().with_version(version).expect("a version of ours");
-        let again = Message::decode(&message.encode_with(&options), &DecodeLimits::default());
+        let again = Message::decode(&message.encode(), &DecodeLimits::default());
         assert_eq!(again.as_ref(), Ok(&message));
     }
 }

@@ -43,7 +43,7 @@ fn every_message_of_a_cluster_with_transfers_keeps_its_bytes() {
                 .filter(|kind| json.contains(&format!(r#""annex":{{"{kind}""#))),
         );
     }
-    // Both versions, and the second also compressed.
-    assert!(encodings.is_superset(&[(1, 0), (2, 0), (2, 1)].into()), "{encodings:?}");
+    // Plain and compressed.
+    assert_eq!(encodings, [(2, 0), (2, 1)].into());
     assert_eq!(annexes, ["piece", "pull"].into());
 }

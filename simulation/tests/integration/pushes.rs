@@ -318,19 +318,19 @@ fn a_hub_pushes_for_the_nodes_behind_it() {
     }
 }
 
-/// Up to 0.1.4, a push goes to a few random peers, and always has a list.
+/// The list asks its recipient to start a new tree (rule N2).
 #[test]
-fn one_push_of_a_released_node_reaches_all() {
+fn one_push_with_a_list_reaches_all() {
     let mut sim = settled(8, 40, false);
     sim.links.partition_one_way(&[0], &(1..40).collect::<Vec<_>>());
     sim.tap = Some(Vec::new());
     sim.set(0, "key", "value");
     sim.run_for(70 * MS);
     let list = sim.tap.iter().flatten().filter_map(as_push).find_map(|push| push.have);
-    let mut released = pushes(&sim)[0].message();
-    let Content::Gossip(push) = &mut released.content else { panic!("a push is gossip") };
+    let mut with_list = pushes(&sim)[0].message();
+    let Content::Gossip(push) = &mut with_list.content else { panic!("a push is gossip") };
     push.have = Some(list.expect("a list"));
-    sim.inject(13, Sim::addr_of(0), &released.encode());
+    sim.inject(13, Sim::addr_of(0), &with_list.encode());
     sim.run_for(5 * HOP);
     assert!(sim.all_have(0..40, "node-0", "key", Some("value")));
 }

@@ -53,9 +53,8 @@ fn impostor_of(sim: &Sim, host: HostId) -> Puppet {
     Puppet { incarnation, ..Puppet::new(sim.host(host).node_id(), 1) }
 }
 
-fn encode_v2(sender: &Puppet, nonce: u64, echo: u64, gossip: Gossip<'static>) -> Vec<u8> {
-    let options = EncodeOptions::plain().with_version(2).expect("a supported version");
-    sender.message(nonce, echo, Content::Gossip(gossip)).encode_with(&options)
+fn encode(sender: &Puppet, nonce: u64, echo: u64, gossip: Gossip<'static>) -> Vec<u8> {
+    sender.message(nonce, echo, Content::Gossip(gossip)).encode_with(&EncodeOptions::plain())
 }
 
 #[test]
@@ -107,7 +106,7 @@ fn a_spoofed_pull_is_not_amplified() {
     // The response to the first pull contains the token.
     let mut reader = Puppet::new("reader", 1);
     for has_token in [false, true] {
-        let mut pull = encode_v2(&reader, NONCE, reader.token, gossip.clone());
+        let mut pull = encode(&reader, NONCE, reader.token, gossip.clone());
         pull.extend(PULL_ANNEX);
         assert_eq!(is_amplified(&mut sim, &mut reader, 0, &pull), has_token);
     }
@@ -215,7 +214,7 @@ fn an_unsolicited_reply_is_accepted_only_on_the_connection_of_a_member() {
         let give = vec![Puppet::new("owner", 2).own_log(&[("key", "value")])];
         let part = Gossip { is_reply: true, give, wants: 60_000, ..Gossip::default() };
 
-        let message = encode_v2(&sender, 1, 12_345, part);
+        let message = encode(&sender, 1, 12_345, part);
         sender.say(&mut sim, 0, &message);
         sim.host(0).get("owner", "key").is_some()
     };

@@ -11,7 +11,7 @@ use crate::node::exchange::RequestOptions;
 use crate::node::outputs::Outputs;
 use crate::node::receive::Dropped;
 use crate::node::{Node, Origin};
-use crate::wire::{self, Envelope, Frame, Version, VersionRange};
+use crate::wire::{self, Envelope, Frame, VersionRange};
 
 impl Outputs {
     /// Counts a message or member without a common wire version, and reports the peer once.
@@ -78,7 +78,6 @@ impl Node {
             self.out.report_incompatible(origin.peer.clone(), &[origin.path.remote], theirs, ours);
             return Ok(());
         };
-        let Some(version) = Version::from_byte(version) else { return Ok(()) };
         if pending.options.is_renegotiated || pending.options.version == version {
             return Err(Dropped::Malformed);
         }

@@ -20,7 +20,6 @@ use crate::message::{Token, Window};
 use crate::path::{Target, ValidatedPeer};
 use crate::time::Timestamp;
 use crate::transfers::Arrivals;
-use crate::wire::Version;
 
 /// Why an exchange was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +49,7 @@ pub(crate) enum Purpose {
 /// How a request is encoded, and how much it asks for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestOptions {
-    pub(crate) version: Version,
+    pub(crate) version: u8,
     /// This is a retry in another wire version. There is only one, or a peer that rejects every
     /// version would cause an endless loop.
     pub(crate) is_renegotiated: bool,

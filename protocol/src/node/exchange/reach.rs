@@ -12,7 +12,7 @@ use crate::message::Token;
 use crate::node::{Origin, Path, Target, View};
 use crate::path::ValidatedPeer;
 use crate::tuning::PATH_LIFETIME;
-use crate::wire::{Version, VersionRange};
+use crate::wire::VersionRange;
 
 impl View<'_> {
     /// Returns the target for a message to a member.
@@ -108,16 +108,15 @@ impl View<'_> {
 
     /// Returns the version for messages to a node: the newest that both read, or the oldest if the
     /// node's range is unknown (rule W1).
-    pub(in crate::node) fn version_for(self, node_id: Option<&str>) -> Version {
+    pub(in crate::node) fn version_for(self, node_id: Option<&str>) -> u8 {
         let member = node_id.and_then(|node_id| self.members.get(node_id));
         let theirs = member.and_then(|member| member.contact.versions);
-        self.version_towards(theirs.unwrap_or(self.config.wire_versions.oldest_only()))
+        theirs.map_or(self.config.wire_versions.oldest(), |theirs| self.version_towards(theirs))
     }
 
     /// Returns the version for messages to a peer with this range.
-    pub(in crate::node) fn version_towards(self, theirs: VersionRange) -> Version {
+    pub(in crate::node) fn version_towards(self, theirs: VersionRange) -> u8 {
         let ours = self.config.wire_versions;
-        let common = ours.newest_common(theirs).unwrap_or(ours.oldest());
-        Version::from_byte(common).unwrap_or(Version::OLDEST)
+        ours.newest_common(theirs).unwrap_or(ours.oldest())
     }
 }

@@ -124,14 +124,13 @@ impl Node {
         let role = Role::Reply(Some(Window::new(self.exchanges.gossip_window())));
         let version = self.view().version_towards(header.versions);
         let mut reply = GossipPlan::new(role, reply_header, version, logs, self.granted(window));
-        let offers = reply.offers && context.may_pull();
-        if offers && window.is_closed() {
+        if window.is_closed() {
             // A closed window admits no deltas, not even offers.
             is_truncated |= !reply.logs.is_empty();
             reply.logs.clear();
         }
 
-        let plan = GossipPlan { offers, have, is_truncated, limit, ..reply };
+        let plan = GossipPlan { have, is_truncated, limit, ..reply };
         let encoded = self.encode(peer, plan);
         self.send(&header.sender.node_id, &self.view().reply_to(origin), encoded);
     }
@@ -177,8 +176,7 @@ impl Node {
             let peer = &*header.sender.node_id;
             let follow_up =
                 GossipPlan::new(Role::Push, own_header, version, logs, self.granted(window));
-            let offers = follow_up.offers && context.may_pull();
-            let encoded = self.encode(peer, GossipPlan { offers, ..follow_up });
+            let encoded = self.encode(peer, follow_up);
             self.send(peer, &self.view().reply_to(origin), encoded);
         }
 

@@ -13,7 +13,7 @@ use crate::node::exchange::train::{Train, TrainBudget};
 use crate::node::{Node, Target};
 use crate::transfers::{LogToSend, OversizedEntry, PendingLog};
 use crate::tuning::BYTES_PER_STEP;
-use crate::wire::{EncodeOptions, Version, size};
+use crate::wire::{EncodeOptions, size};
 
 /// The maximum number of unfinished trains. Beyond it, or if the peer already has one, a train ends
 /// after its first slice, and the peer requests the rest.
@@ -41,13 +41,11 @@ impl Role {
 /// The content to encode, which may take several messages.
 pub(in crate::node) struct GossipPlan<'a> {
     pub(in crate::node) header: Header<'a>,
-    pub(in crate::node) version: Version,
+    pub(in crate::node) version: u8,
     pub(in crate::node) role: Role,
     /// The digest, which goes into the first message.
     pub(in crate::node) have: Option<Digest<'a>>,
     pub(in crate::node) logs: Vec<LogToSend<'a>>,
-    /// Large logs are only announced, so that the peer can pull them from one source (rule T1).
-    pub(in crate::node) offers: bool,
     /// Something that the peer lacks was left out of the digest or the logs.
     pub(in crate::node) is_truncated: bool,
     /// Maximum bytes of deltas.
@@ -59,11 +57,11 @@ pub(in crate::node) struct GossipPlan<'a> {
 }
 
 impl<'a> GossipPlan<'a> {
-    /// Creates content that consists of up to `budget` bytes of these logs, without a digest.
+    /// Creates a plan for up to `budget` bytes of these logs, without a digest.
     pub(in crate::node) fn new(
         role: Role,
         header: Header<'a>,
-        version: Version,
+        version: u8,
         logs: Vec<LogToSend<'a>>,
         budget: usize,
     ) -> GossipPlan<'a> {
@@ -73,7 +71,6 @@ impl<'a> GossipPlan<'a> {
             role,
             have: None,
             logs,
-            offers: version >= Version::V2,
             is_truncated: false,
             budget,
             limit: None,
@@ -94,8 +91,7 @@ pub(in crate::node) struct Encoded {
 #[derive(Clone, Debug)]
 pub(in crate::node) struct PendingTrain {
     role: Role,
-    offers: bool,
-    version: Version,
+    version: u8,
     /// The nonce of all its messages: a token for the peer's address.
     token: u64,
     /// The peer's address as seen by this node.
@@ -116,14 +112,13 @@ impl Node {
 
     /// Returns the room for deltas in the next slice. `bare` is the header after the first message.
     fn slice_budget(&self, plan: &GossipPlan<'_>, bare: &Header<'_>) -> TrainBudget {
-        let GossipPlan { budget, limit, offers, .. } = *plan;
+        let GossipPlan { budget, limit, .. } = *plan;
         let overhead = size::message_overhead(bare);
         let digest_len = plan.have.as_ref().map_or(0, size::digest);
         let first_overhead = size::message_overhead(&plan.header) + digest_len;
 
         let slice = budget.min(BYTES_PER_STEP.max(self.link.preferred_message_len));
-        let mut train_budget =
-            TrainBudget { offers, ..TrainBudget::new(self.link, slice, first_overhead, overhead) };
+        let mut train_budget = TrainBudget::new(self.link, slice, first_overhead, overhead);
         if let Some(limit) = limit {
             // Send only one message, because the limit leaves no room for further headers.
             let rest = limit.saturating_sub(first_overhead);
@@ -139,7 +134,7 @@ impl Node {
             && self.out.trains.iter().all(|(other, ..)| **other != *peer)
     }
 
-    /// Encodes one slice of the content for a peer. Pass the result to [`Node::send`].
+    /// Encodes one slice of a plan for a peer. Pass the result to [`Node::send`].
     pub(in crate::node) fn encode(&self, peer: &str, plan: GossipPlan<'_>) -> Encoded {
         // Only the first message carries the report about the recipient. The same goes for this
         // node's place, because the recipient drops the request's member set after that message.
@@ -147,7 +142,7 @@ impl Node {
         let bare = Header { sender, about_you: None, ..plan.header.clone() };
         let mut train_budget = self.slice_budget(&plan, &bare);
         let GossipPlan { header, version, role, mut have, logs, is_truncated, .. } = plan;
-        let GossipPlan { budget, limit, next_part, offers, .. } = plan;
+        let GossipPlan { budget, limit, next_part, .. } = plan;
 
         let mut train = if next_part == 0 {
             Train::pack(logs, train_budget, self.rounds.rotation, self.now)
@@ -168,7 +163,6 @@ impl Node {
         let continues = train.more && is_worth_continuing && self.has_room_for_train(peer);
         let rest = continues.then(|| PendingTrain {
             role: role.of_rest(),
-            offers,
             version,
             token: header.nonce,
             remote: header.your_addr,
@@ -235,7 +229,6 @@ impl Node {
         let header = Header { your_addr: reply.remote, ..view.header(reply.token, reply.echo) };
         let logs = reply.logs.iter().filter_map(|log| view.still_to_send(log)).collect();
         let plan = GossipPlan {
-            offers: reply.offers,
             next_part: reply.next_part,
             ..GossipPlan::new(reply.role, header, reply.version, logs, reply.left)
         };

@@ -8,7 +8,7 @@ use crate::limits::LinkLimits;
 use crate::message::{Token, Window};
 use crate::path::{Path, Target};
 use crate::tuning::INITIAL_WINDOW;
-use crate::wire::{Version, VersionRange};
+use crate::wire::{VersionRange, WIRE_VERSION_MAX};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) 
     let target = Target { node_id: Some(name.into()), ..Target::addr(peer(name).path.remote) };
     let window = window(exchanges, name);
     let options = RequestOptions {
-        version: Version::V1,
+        version: WIRE_VERSION_MAX,
         is_renegotiated: false,
         by_hashes: true,
         token: Token::NONE,

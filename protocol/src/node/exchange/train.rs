@@ -1,24 +1,13 @@
 //! Packs the deltas of many logs into the messages of one gossip exchange (rules P4, P5 and T1).
 //!
 //! The resulting sequence of messages is a *train*. It stays within a byte budget, and splits
-//! deltas only between entries. There are two strategies:
-//!
-//! - If the peer can request (*pull*) large logs separately, it gets each small log in full, and
-//!   only an *offer*, a delta without entries, for each large one.
-//! - Otherwise, the logs share the messages by deficit round robin (Shreedhar and Varghese, 1996),
-//!   so that a single key of one owner does not wait behind the backlog of another.
-
-use std::collections::VecDeque;
+//! deltas only between entries. The peer gets each small log in full. For a large one, it gets only
+//! an *offer*, a delta without entries, so that it can request (*pull*) the log from one source.
 
 use crate::limits::LinkLimits;
 use crate::log::LogDelta;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, OversizedEntry, Planned};
-
-/// The minimum share of a log in each turn of the round robin, in bytes.
-///
-/// Below this, the repeated headers would cost more than the fairness is worth.
-const MIN_QUANTUM: usize = 256;
 
 /// The size limits of a train, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +23,6 @@ pub(super) struct TrainBudget {
     /// The first delta may exceed `total` up to this size, so that a large entry is not starved.
     /// For an unvalidated address, this equals `total`.
     pub(super) first_part: usize,
-    /// Whether the peer pulls large logs, so that they only need to be offered (rule T1).
-    pub(super) offers: bool,
 }
 
 impl TrainBudget {
@@ -55,7 +42,6 @@ impl TrainBudget {
             room: link.preferred_message_len.saturating_sub(overhead),
             single_room: link.max_message_len.saturating_sub(overhead),
             first_part: usize::MAX,
-            offers: false,
         }
     }
 
@@ -84,7 +70,7 @@ pub(super) struct Train<'a> {
 impl<'a> Train<'a> {
     /// Packs logs into a train, starting with the one that `rotation` selects.
     ///
-    /// A log is skipped if its next entry does not fit in any message.
+    /// A log is skipped if not even its offer fits in a message.
     pub(super) fn pack(
         mut logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
@@ -99,83 +85,8 @@ impl<'a> Train<'a> {
         Train::resume(urgent_first(logs), budget, now)
     }
 
-    /// Continues with the [rest](Train::rest) of an earlier train.
+    /// Packs logs in the given order, such as the [rest](Train::rest) of an earlier train.
     pub(super) fn resume(
-        logs: Vec<LogToSend<'a>>,
-        budget: TrainBudget,
-        now: Timestamp,
-    ) -> Train<'a> {
-        if budget.offers {
-            Train::pack_small_and_offer_large(logs, budget, now)
-        } else {
-            Train::pack_round_robin(logs, budget, now)
-        }
-    }
-
-    /// Lets the logs take turns, each of which adds a *quantum* of bytes to a log's share.
-    ///
-    /// The share that a log does not use is carried over to its next turn, as its *deficit*.
-    fn pack_round_robin(
-        logs: Vec<LogToSend<'a>>,
-        budget: TrainBudget,
-        now: Timestamp,
-    ) -> Train<'a> {
-        let quantum = (budget.room / logs.len().max(1)).max(MIN_QUANTUM);
-        let mut queue: VecDeque<(LogToSend<'a>, usize)> =
-            logs.into_iter().map(|log| (log, 0)).collect();
-        let mut train = Train::default();
-        let mut packer = Packer::new(budget);
-
-        while let Some((mut log, deficit)) = queue.pop_front() {
-            let left = budget.total.saturating_sub(train.spent);
-            if left == 0 {
-                queue.push_front((log, deficit));
-                // A finished log stays in the queue until its next turn, so each one must be
-                // checked.
-                train.more |= queue.iter().any(|(log, _)| log.has_more(budget.single_room, now));
-                break;
-            }
-
-            // The last remaining log cannot delay any other.
-            let share = if queue.is_empty() { usize::MAX } else { deficit.saturating_add(quantum) };
-            let (needed, version) = match log.plan(share.min(packer.room).min(left), now) {
-                Planned::Nothing => continue,
-                Planned::Delta { delta, len } => {
-                    train.spent += len;
-                    packer.push(delta, len);
-                    let deficit = share.saturating_sub(len).min(budget.room);
-                    queue.push_back((log, deficit));
-                    continue;
-                }
-                Planned::TooSmall { needed, version } => (needed, version),
-            };
-
-            // The next entry did not fit. What to do depends on the limit that it exceeds.
-            if needed > budget.single_room {
-                train.too_large.push(OversizedEntry { owner: log.node_id.clone(), version });
-            } else if !budget.allows(train.spent, needed) {
-                train.more = true;
-                train.rest.push(log);
-            } else if packer.needs_new_message(needed) {
-                packer.close();
-                queue.push_front((log, deficit));
-            } else {
-                // Each turn sends at least one entry, even beyond the log's share. An entry above
-                // the preferred message size gets a message of its own.
-                let Planned::Delta { delta, len } = log.plan(needed, now) else { continue };
-                train.spent += len;
-                packer.push(delta, len);
-                queue.push_back((log, 0));
-            }
-        }
-
-        train.rest.extend(queue.into_iter().map(|(log, _)| log));
-        train.messages = packer.finish();
-        train
-    }
-
-    /// Packs each small log into as few deltas as possible, and an offer for each large one.
-    fn pack_small_and_offer_large(
         logs: Vec<LogToSend<'a>>,
         budget: TrainBudget,
         now: Timestamp,
@@ -298,15 +209,6 @@ impl<'a> LogToSend<'a> {
                 Planned::TooSmall { needed, .. } if needed <= budget.single_room => room = needed,
                 Planned::TooSmall { .. } => return None,
             }
-        }
-    }
-
-    /// Returns whether there is a next delta, and it fits in a message with this much `room`.
-    fn has_more(&self, room: usize, now: Timestamp) -> bool {
-        match self.clone().plan(MIN_QUANTUM, now) {
-            Planned::Nothing => false,
-            Planned::Delta { .. } => true,
-            Planned::TooSmall { needed, .. } => needed <= room,
         }
     }
 }

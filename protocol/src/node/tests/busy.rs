@@ -5,7 +5,7 @@ use super::net::{INTERVAL, Net, range};
 #[test]
 fn constantly_paused_nodes_converge() {
     for (seed, gap) in [(1, INTERVAL / 2), (2, INTERVAL), (3, INTERVAL * 2)] {
-        let mut net = Net::with(seed, &[range(1, 2); 8]);
+        let mut net = Net::with(seed, &[range(2, 2); 8]);
         net.write(0, "key", Some("value"));
         net.run_held_up_for(gap * 40, gap);
         assert!(net.is_converged(), "{gap:?}");
@@ -18,7 +18,7 @@ fn constantly_paused_nodes_converge() {
 
 #[test]
 fn what_was_queued_during_a_pause_brings_nobody_back() {
-    let mut net = Net::with(4, &[range(1, 2); 4]);
+    let mut net = Net::with(4, &[range(2, 2); 4]);
     net.expect_within(40, "all see all", Net::is_converged);
 
     // The last heartbeats of the killed node are still queued when the others resume.

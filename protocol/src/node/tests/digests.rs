@@ -50,7 +50,7 @@ fn disturb(net: &mut Net, seed: u64, rounds: u32) -> usize {
                 if rng.random_bool(0.5) {
                     net.run_for(INTERVAL * rng.random_range(0..20));
                 }
-                net.start(host, range(1, 2));
+                net.start(host, range(2, 2));
             }
             1 => net.loss = if net.loss > 0.0 { 0.0 } else { 0.3 },
             2..5 => net.write(host, &format!("key-{}", rng.random_range(0..5)), None),
@@ -71,7 +71,7 @@ fn disturb(net: &mut Net, seed: u64, rounds: u32) -> usize {
 
 #[test]
 fn a_quiet_cluster_exchanges_digests_and_nothing_else() {
-    let mut net = Net::with(1, &[range(1, 2); 8]);
+    let mut net = Net::with(1, &[range(2, 2); 8]);
     net.expect_within(10, "agreement", Net::is_converged);
     net.run_for(INTERVAL * 20);
     net.sent.clear();
@@ -98,7 +98,7 @@ fn a_quiet_cluster_exchanges_digests_and_nothing_else() {
 fn a_newcomer_makes_sets_differ_and_they_agree_again() {
     let mut net = Net::new(2, 8);
     for host in 0..7 {
-        net.start(host, range(1, 2));
+        net.start(host, range(2, 2));
         // Pushes would bring the newcomer to all before they compare anything.
         net.node_mut(host).config.push_fanout = 0;
     }
@@ -106,7 +106,7 @@ fn a_newcomer_makes_sets_differ_and_they_agree_again() {
     net.run_for(INTERVAL * 10);
     assert!(net.hosts[..7].iter().all(|host| host.node.as_ref().unwrap().members.sets_agree));
 
-    net.start(7, range(1, 2));
+    net.start(7, range(2, 2));
     let differ = |net: &Net| {
         net.hosts[..7].iter().any(|host| !host.node.as_ref().unwrap().members.sets_agree)
     };
@@ -125,7 +125,7 @@ fn a_newcomer_makes_sets_differ_and_they_agree_again() {
 /// A small message can have millions of hashes, because they may be compressed.
 #[test]
 fn no_more_unknown_members_are_requested_than_a_node_may_know() {
-    let mut net = Net::with(4, &[range(1, 2); 3]);
+    let mut net = Net::with(4, &[range(2, 2); 3]);
     net.settle();
     let [host, peer, ..] = &mut net.hosts[..] else { panic!() };
     let node = host.node.as_mut().unwrap();
@@ -149,7 +149,7 @@ fn no_more_unknown_members_are_requested_than_a_node_may_know() {
 
 #[test]
 fn what_was_written_spreads_without_being_asked_for_in_full() {
-    let mut net = Net::with(3, &[range(1, 2); 6]);
+    let mut net = Net::with(3, &[range(2, 2); 6]);
     net.expect_within(10, "agreement", Net::is_converged);
     net.run_for(INTERVAL * 10);
     for round in 0..20 {
@@ -162,7 +162,7 @@ fn what_was_written_spreads_without_being_asked_for_in_full() {
 #[test]
 fn no_heartbeat_is_decoded_too_high_under_faults() {
     for seed in 0..quick_or_full(3, 12) {
-        let mut net = Net::with(seed, &[range(1, 2); 6]);
+        let mut net = Net::with(seed, &[range(2, 2); 6]);
         assert_eq!(disturb(&mut net, seed, 120), 0, "seed {seed}");
         net.expect_within(40, &format!("agreement with seed {seed}"), Net::is_converged);
     }
@@ -176,7 +176,7 @@ fn hashes_that_collide_delay_and_do_no_lasting_harm() {
         net.hash_mask = 1;
         // Nodes start in turn with ids between existing ones, so that positions shift.
         for (host, rounds) in [(0, 7), (5, 3), (2, 5), (4, 9), (1, 4), (3, 6)] {
-            net.start(host, range(1, 2));
+            net.start(host, range(2, 2));
             for _ in 0..rounds * 10 {
                 net.run_for(INTERVAL / 10);
             }
@@ -193,7 +193,7 @@ fn hashes_that_collide_delay_and_do_no_lasting_harm() {
 fn an_owner_overtakes_a_forged_heartbeat() {
     // As after a forgery, or a collision of 64-bit hashes.
     for (seed, ahead) in [(1, 1), (2, 3), (3, 17), (6, 1_001), (7, 1_001), (5, 1_022)] {
-        let mut net = Net::with(seed, &[range(1, 2); 6]);
+        let mut net = Net::with(seed, &[range(2, 2); 6]);
         net.expect_within(10, "agreement", Net::is_converged);
         net.run_for(INTERVAL * 20);
         assert_eq!(nobody_is_ahead(&net), Ok(()));
@@ -213,9 +213,9 @@ fn an_owner_overtakes_a_forged_heartbeat() {
 #[test]
 fn a_cluster_of_both_versions_agrees_whatever_happens() {
     for seed in 200..206 {
-        let ranges = [range(1, 1), range(1, 2), range(1, 2), range(1, 1), range(1, 2)];
+        let ranges = [range(2, 2), range(2, 3), range(2, 3), range(2, 2), range(2, 3)];
         let mut net = Net::with(seed, &ranges);
-        // Restarted nodes then support both versions.
+        // Restarted nodes then read only the older version.
         disturb(&mut net, seed, 80);
         net.expect_within(40, &format!("agreement with seed {seed}"), Net::is_converged);
     }
@@ -223,7 +223,7 @@ fn a_cluster_of_both_versions_agrees_whatever_happens() {
 
 #[test]
 fn a_cluster_recovers_from_a_long_outage() {
-    let mut net = Net::with(7, &[range(1, 2); 6]);
+    let mut net = Net::with(7, &[range(2, 2); 6]);
     net.expect_within(10, "agreement", Net::is_converged);
     net.loss = 1.0;
     net.run_for(Duration::from_secs(60));
@@ -240,7 +240,7 @@ fn member_sets_with_the_same_fingerprint_separate_nobody() {
     net.verified = true;
     // Otherwise the search would take minutes.
     net.hash_mask = 0xFF_FFFF;
-    (0..4).for_each(|host| net.start(host, range(1, 2)));
+    (0..4).for_each(|host| net.start(host, range(2, 2)));
     net.settle();
 
     const NONCE: u64 = 0;

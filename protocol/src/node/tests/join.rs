@@ -13,13 +13,13 @@ fn a_join_continues_when_replies_overtake_each_other() {
     for seed in 0..30 {
         let mut net = Net::new(seed, NEW + 1);
         for host in 0..NEW {
-            net.start(host, range(1, 2));
+            net.start(host, range(2, 2));
             net.write(host, "key", Some(&"x".repeat(600)));
         }
         net.settle();
 
         net.verified = true;
-        net.start(NEW, range(1, 2));
+        net.start(NEW, range(2, 2));
         let addrs = [net.hosts[0].addr, net.hosts[NEW].addr];
         net.node_mut(NEW).set_seed_addrs(vec![addrs[0]]);
 
@@ -51,12 +51,12 @@ fn a_long_gossip_interval_does_not_prolong_the_wait_for_a_crashed_member() {
     for (seconds, silent_rounds) in [(5, 24), (60, 24), (60, 300)] {
         let mut net = Net::new(1, 4);
         net.interval = Duration::from_secs(seconds);
-        (0..3).for_each(|host| net.start(host, range(1, 2)));
+        (0..3).for_each(|host| net.start(host, range(2, 2)));
         net.run_for(net.interval * 20);
         net.stop(2);
         net.run_for(net.interval * silent_rounds);
 
-        net.start(3, range(1, 2));
+        net.start(3, range(2, 2));
         net.run_for(Duration::from_millis(1_200));
         assert!(net.node(3).is_synced(), "{silent_rounds} rounds of {seconds} s");
         assert_eq!(net.node(3).snapshot().dead_nodes().count(), 1);

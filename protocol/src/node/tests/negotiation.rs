@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::net::{Net, Sent, Sort, range};
 use crate::wire::VersionRange;
 
-/// Returns the number of messages between two nodes in versions 1 and 2.
+/// Returns the number of messages between two nodes in versions 2 and 3.
 fn counts(net: &Net, a: usize, b: usize) -> (usize, usize) {
     let between = |version| {
         let in_version = |sent: &&Sent| {
@@ -13,7 +13,7 @@ fn counts(net: &Net, a: usize, b: usize) -> (usize, usize) {
         };
         net.sent.iter().filter(in_version).count()
     };
-    (between(1), between(2))
+    (between(2), between(3))
 }
 
 fn rejections(net: &Net) -> usize {
@@ -22,7 +22,7 @@ fn rejections(net: &Net) -> usize {
 
 #[test]
 fn each_pair_talks_in_the_newest_version_that_both_have() {
-    let mut net = Net::with(1, &[range(1, 1), range(1, 2), range(1, 2)]);
+    let mut net = Net::with(1, &[range(2, 2), range(2, 3), range(2, 3)]);
     for host in 0..3 {
         net.write(host, "key", Some("value"));
     }
@@ -43,7 +43,7 @@ fn each_pair_talks_in_the_newest_version_that_both_have() {
 
 #[test]
 fn every_message_says_what_its_sender_reads() {
-    let ranges = [range(1, 1), range(1, 2), range(2, 2)];
+    let ranges = [range(2, 2), range(2, 3), range(3, 3)];
     let mut net = Net::with(2, &ranges);
     net.run_for(Duration::from_secs(10));
     for sent in &net.sent {
@@ -56,9 +56,9 @@ fn every_message_says_what_its_sender_reads() {
 fn wire_versions_come_from_the_log_before_the_first_message() {
     // The last two have only the first as seed, and learn of each other through it.
     let mut net = Net::new(3, 4);
-    net.start(0, range(1, 1));
-    net.start(2, range(1, 2));
-    net.start(3, range(1, 2));
+    net.start(0, range(2, 2));
+    net.start(2, range(2, 3));
+    net.start(3, range(2, 3));
     net.run_for(Duration::from_secs(30));
     assert!(net.is_converged());
     let (first, second) = counts(&net, 2, 3);
@@ -68,7 +68,7 @@ fn wire_versions_come_from_the_log_before_the_first_message() {
 
 #[test]
 fn a_peer_that_reads_only_later_versions_is_asked_again_in_one_of_them() {
-    let mut net = Net::with(4, &[range(1, 2), range(2, 2)]);
+    let mut net = Net::with(4, &[range(2, 3), range(3, 3)]);
     net.write(0, "key", Some("of the first"));
     net.write(1, "key", Some("of the second"));
     net.expect_within(4, "agreement", Net::is_converged);
@@ -85,9 +85,28 @@ fn a_peer_that_reads_only_later_versions_is_asked_again_in_one_of_them() {
 }
 
 #[test]
+fn pushes_and_transfers_use_the_version_of_each_recipient() {
+    let mut net = Net::with(6, &[range(2, 3), range(2, 3), range(2, 2), range(3, 3)]);
+    net.settle();
+    net.run_for(Duration::from_secs(10));
+
+    for len in [10, 20_000] {
+        net.sent.clear();
+        net.write(0, "key", Some(&"x".repeat(len)));
+        net.expect_within(4, "agreement", Net::is_converged);
+
+        for (host, version) in [(1, 3), (2, 2), (3, 3)] {
+            let sent = || net.sent.iter().filter(|sent| (sent.from, sent.to) == (0, host));
+            assert!(sent().any(|sent| sent.is(Sort::Push)));
+            assert!(sent().all(|sent| sent.envelope.version == version), "to node {host}");
+        }
+    }
+}
+
+#[test]
 fn the_version_is_chosen_again_after_a_restart() {
-    for (before, after) in [(range(1, 2), range(1, 1)), (range(1, 1), range(2, 2))] {
-        let mut net = Net::with(5, &[range(1, 2), before]);
+    for (before, after) in [(range(2, 3), range(2, 2)), (range(2, 2), range(3, 3))] {
+        let mut net = Net::with(5, &[range(2, 3), before]);
         net.expect_within(10, "agreement", Net::is_converged);
 
         net.start(1, after);
@@ -98,7 +117,7 @@ fn the_version_is_chosen_again_after_a_restart() {
         net.sent.clear();
         net.run_for(Duration::from_secs(10));
         let (first, second) = counts(&net, 0, 1);
-        let (expected, other) = if after.newest() == 1 { (first, second) } else { (second, first) };
+        let (expected, other) = if after.newest() == 2 { (first, second) } else { (second, first) };
         assert!(expected > 10 && other == 0, "{first} and {second}");
         assert!(net.version_notices(0).is_empty(), "{:?}", net.version_notices(0));
     }

@@ -19,6 +19,8 @@ use crate::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the versions `oldest` to `newest`.
+///
+/// Only tests have a version 3. It has the layout of version 2.
 pub(super) fn range(oldest: u8, newest: u8) -> VersionRange {
     VersionRange::new(oldest, newest).unwrap()
 }
@@ -52,7 +54,7 @@ pub(super) enum Sort {
 
 impl Sort {
     pub(super) fn of(bytes: &[u8]) -> Sort {
-        let limits = DecodeLimits { versions: range(1, 2), ..DecodeLimits::default() };
+        let limits = DecodeLimits { versions: range(1, 3), ..DecodeLimits::default() };
         let frame = Frame::parse(bytes, &limits).unwrap();
         if frame.kind() == Kind::Unsupported {
             return Sort::Unsupported;

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 
 #[test]
 fn a_peer_whose_address_leads_back_here_is_reached_by_its_return_path() {
-    let mut net = Net::with(1, &[range(1, 2); 2]);
+    let mut net = Net::with(1, &[range(2, 2); 2]);
     net.settle();
 
     let proxy = net.hosts[1].addr;
@@ -107,7 +107,7 @@ fn a_public_address_behind_one_to_one_nat_is_not_mistaken_for_a_balancer() {
 
 #[test]
 fn the_address_of_a_departed_seed_can_move_to_this_node() {
-    let mut net = Net::with(1, &[range(1, 2); 2]);
+    let mut net = Net::with(1, &[range(2, 2); 2]);
     net.settle();
 
     let seed = net.hosts[0].addr;

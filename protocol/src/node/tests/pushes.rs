@@ -12,7 +12,7 @@ const SOON: Duration = Duration::from_millis(150);
 
 /// Returns an idle cluster that has converged.
 fn settled(seed: u64, hosts: usize) -> Net {
-    let mut net = Net::with(seed, &vec![range(1, 2); hosts]);
+    let mut net = Net::with(seed, &vec![range(2, 2); hosts]);
     net.settle();
     // The start counts as load (rule N5).
     net.run_for(INTERVAL * 8);
@@ -71,13 +71,13 @@ fn knowing_a_newcomer(loss: f64, soon: Duration) -> f64 {
     let mut reached = 0;
     for seed in 0..8 {
         let mut net = Net::new(seed, 41);
-        (0..40).for_each(|host| net.start(host, range(1, 2)));
+        (0..40).for_each(|host| net.start(host, range(2, 2)));
         net.settle();
         // The start counts as load (rule N5), and bootstrapping takes six intervals (rule P14).
         net.run_for(INTERVAL * 8);
 
         net.loss = loss;
-        net.start(40, range(1, 2));
+        net.start(40, range(2, 2));
         net.run_for(soon);
         let knows = |host: &usize| net.node(*host).members.get("node-40").is_some();
         reached += u32::try_from((0..40).filter(knows).count()).unwrap();
@@ -145,7 +145,7 @@ fn only_writes_cause_pushes_and_each_causes_few() {
 #[test]
 fn only_a_writer_on_a_fast_network_pushes_directly() {
     let pushed_by_writer = |is_fast| {
-        let mut net = Net::with(1, &[range(1, 2); 14]);
+        let mut net = Net::with(1, &[range(2, 2); 14]);
         if is_fast {
             net.node_mut(0).config.push_bytes_per_second = 4 << 20;
         }
@@ -217,7 +217,7 @@ fn a_push_of_an_unknown_or_dead_node_is_rejected() {
     assert_eq!(net.node(1).counters().rejected_pushes, 1);
 
     net.stop(2);
-    net.start(2, range(1, 2));
+    net.start(2, range(2, 2));
     net.inject(2, from, &push);
     assert_eq!(net.node(2).counters().rejected_pushes, 1);
 }
@@ -269,7 +269,7 @@ fn storms_end_in_the_same_state_with_pushes() {
             net.run_for(Duration::from_millis(7));
             if number == 150 {
                 net.stop(5);
-                net.start(5, range(1, 2));
+                net.start(5, range(2, 2));
             }
         }
 

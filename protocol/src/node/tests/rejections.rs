@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::net::{INTERVAL, Net, Sent, Sort, range};
-use crate::message::{Content, Gossip, Message};
-use crate::wire::{DecodeLimits, Envelope, Kind, Version, cluster_id_hash, unsupported};
+use crate::wire::{Envelope, Kind, cluster_id_hash, unsupported};
 
 const ELSEWHERE: ([u8; 4], u16) = ([192, 0, 2, 1], 1);
 
@@ -15,7 +14,7 @@ fn count(net: &Net, kind: Sort, from: usize) -> usize {
 
 #[test]
 fn two_nodes_without_a_common_version_are_told_of_it_once_and_stay_quiet() {
-    let mut net = Net::with(1, &[range(1, 1), range(2, 2)]);
+    let mut net = Net::with(1, &[range(2, 2), range(3, 3)]);
     net.run_for(Duration::from_secs(120));
     for (host, other) in [(0, 1), (1, 0)] {
         let theirs = net.node(other).config().wire_versions;
@@ -41,8 +40,8 @@ fn two_nodes_without_a_common_version_are_told_of_it_once_and_stay_quiet() {
 
 #[test]
 fn nodes_without_a_common_version_find_each_other_once_one_is_upgraded() {
-    for (upgraded, to) in [(0, range(1, 2)), (0, range(2, 2)), (1, range(1, 2)), (1, range(1, 1))] {
-        let mut net = Net::with(2, &[range(1, 1), range(2, 2)]);
+    for (upgraded, to) in [(0, range(2, 3)), (0, range(3, 3)), (1, range(2, 3)), (1, range(2, 2))] {
+        let mut net = Net::with(2, &[range(2, 2), range(3, 3)]);
         net.run_for(Duration::from_secs(20));
         net.write(1 - upgraded, "key", Some("written while nobody understood"));
         net.stop(upgraded);
@@ -53,7 +52,7 @@ fn nodes_without_a_common_version_find_each_other_once_one_is_upgraded() {
         assert_eq!(net.version_notices(1 - upgraded).len(), 1);
         let other = net.node(1 - upgraded).config().wire_versions;
         net.stop(upgraded);
-        net.start(upgraded, if other.oldest() == 1 { range(2, 2) } else { range(1, 1) });
+        net.start(upgraded, if other.oldest() == 2 { range(3, 3) } else { range(2, 2) });
         net.run_for(Duration::from_secs(20));
         assert_eq!(net.version_notices(1 - upgraded).len(), 2);
     }
@@ -62,11 +61,11 @@ fn nodes_without_a_common_version_find_each_other_once_one_is_upgraded() {
 #[test]
 fn a_node_that_has_a_version_in_common_with_both_passes_on_what_they_write() {
     let mut net = Net::new(3, 4);
-    net.start(1, range(1, 2));
+    net.start(1, range(2, 3));
     net.run_for(INTERVAL);
     // Both have the node in the middle as seed, and their other seed is not running.
-    net.start(2, range(1, 1));
-    net.start(3, range(2, 2));
+    net.start(2, range(2, 2));
+    net.start(3, range(3, 3));
     for host in 1..4 {
         net.write(host, "key", Some(&format!("of {host}")));
     }
@@ -101,28 +100,28 @@ fn a_node_that_has_a_version_in_common_with_both_passes_on_what_they_write() {
 #[test]
 fn a_peer_that_denies_every_version_is_asked_twice_and_no_more() {
     let mut net = Net::new(4, 2);
-    net.start(0, range(1, 2));
+    net.start(0, range(2, 3));
     let nowhere = net.hosts[1].addr;
     net.run_for(INTERVAL);
     let cluster = cluster_id_hash("versions");
     let asked = net.sent.iter().rfind(|sent| sent.to == 1).unwrap().envelope;
-    assert_eq!((asked.kind, asked.version), (Kind::Gossip as u8, 1));
+    assert_eq!((asked.kind, asked.version), (Kind::Gossip as u8, 2));
 
     let deny = |nonce, oldest, newest| unsupported(range(oldest, newest), cluster, nonce);
-    let again = net.inject(0, nowhere, &deny(asked.nonce, 2, 2));
+    let again = net.inject(0, nowhere, &deny(asked.nonce, 3, 3));
     let [again] = &*again else { panic!("{} messages", again.len()) };
     let again = Envelope::parse(again).unwrap();
-    assert_eq!((again.kind, again.version), (Kind::Gossip as u8, 2));
+    assert_eq!((again.kind, again.version), (Kind::Gossip as u8, 3));
 
     // Neither a second nor a third time for the same request.
-    assert!(net.inject(0, nowhere, &deny(asked.nonce, 2, 2)).is_empty());
-    assert!(net.inject(0, nowhere, &deny(again.nonce, 1, 1)).is_empty());
+    assert!(net.inject(0, nowhere, &deny(asked.nonce, 3, 3)).is_empty());
+    assert!(net.inject(0, nowhere, &deny(again.nonce, 2, 2)).is_empty());
 
     // Neither for a rejection of a version that it claims to support, nor for an unsolicited one.
     net.run_for(INTERVAL * 2);
     let asked = net.sent.iter().rfind(|sent| sent.to == 1).unwrap().envelope;
-    assert!(net.inject(0, nowhere, &deny(asked.nonce, 1, 1)).is_empty());
-    assert!(net.inject(0, nowhere, &deny(7, 2, 2)).is_empty());
+    assert!(net.inject(0, nowhere, &deny(asked.nonce, 2, 2)).is_empty());
+    assert!(net.inject(0, nowhere, &deny(7, 3, 3)).is_empty());
 
     let counters = net.node(0).counters();
     assert_eq!((counters.renegotiated, counters.rejected_unsolicited), (1, 2));
@@ -132,7 +131,7 @@ fn a_peer_that_denies_every_version_is_asked_twice_and_no_more() {
 #[test]
 fn a_rejection_is_never_answered() {
     let mut net = Net::new(5, 2);
-    net.start(0, range(1, 2));
+    net.start(0, range(2, 3));
     let from = SocketAddr::from(ELSEWHERE);
     for version in 0..=u8::MAX {
         let rejection = unsupported(range(version, u8::MAX), cluster_id_hash("versions"), 7);
@@ -143,9 +142,9 @@ fn a_rejection_is_never_answered() {
 #[test]
 fn unknown_versions_use_bounded_memory_and_are_only_answered_within_the_cluster() {
     let mut net = Net::new(6, 2);
-    net.start(0, range(1, 2));
+    net.start(0, range(2, 3));
     let from_the_future = |cluster| {
-        let mut bytes = unsupported(range(3, 9), cluster, 0);
+        let mut bytes = unsupported(range(4, 9), cluster, 0);
         bytes[3] = Kind::Gossip as u8;
         bytes
     };
@@ -162,26 +161,4 @@ fn unknown_versions_use_bounded_memory_and_are_only_answered_within_the_cluster(
     assert!(net.node(0).out.incompatible.len() <= 1_024);
     assert!(net.inject(0, ELSEWHERE.into(), &from_the_future(1)).is_empty());
     assert_eq!(net.node(0).counters().no_common_version, 5_000);
-}
-
-#[test]
-fn only_version_2_has_an_annex() {
-    let mut net = Net::with(7, &[range(1, 2), range(1, 2)]);
-    net.run_for(INTERVAL);
-    let header = net.node(0).view().header(1, 2);
-    let message =
-        Message { header, content: Content::Gossip(Gossip { wants: 3, ..Gossip::default() }) };
-    let limits = DecodeLimits { versions: range(1, 2), ..DecodeLimits::default() };
-    let encode = |version| {
-        message.encode_with_annex(
-            Some(&crate::wire::Annex::Busy),
-            &crate::wire::EncodeOptions::in_version(version),
-        )
-    };
-
-    assert_eq!(encode(Version::V1), message.encode());
-    let mut bytes = encode(Version::V2);
-    assert_eq!(Message::decode(&bytes, &limits).as_ref(), Ok(&message));
-    bytes[2] = 1;
-    assert!(Message::decode(&bytes, &limits).is_err());
 }

@@ -50,7 +50,7 @@ fn in_round(net: &mut Net) -> (&mut Node, Timestamp) {
 
 #[test]
 fn a_peer_that_does_not_answer_holds_up_the_others_for_a_tenth_of_an_interval() {
-    let mut net = Net::with(2, &[range(1, 2); 8]);
+    let mut net = Net::with(2, &[range(2, 2); 8]);
     let (node, now) = in_round(&mut net);
     assert_eq!(node.counters().rounds_in_doubt, 0, "an ordinary round");
     assert_eq!(round_requests(node), 1);
@@ -67,7 +67,7 @@ fn a_peer_that_does_not_answer_holds_up_the_others_for_a_tenth_of_an_interval() 
 
 #[test]
 fn all_are_asked_within_half_an_interval_however_many_they_are() {
-    let mut net = Net::with(2, &[range(1, 2); 20]);
+    let mut net = Net::with(2, &[range(2, 2); 20]);
     let node = net.node_mut(0);
     node.config.fanout = 16;
     node.partners = Partners::new(&node.config, None);
@@ -83,7 +83,7 @@ fn all_are_asked_within_half_an_interval_however_many_they_are() {
 
 #[test]
 fn after_a_long_pause_a_node_asks_many_peers_at_once_but_not_again_and_again() {
-    let mut net = Net::with(4, &[range(1, 2); 20]);
+    let mut net = Net::with(4, &[range(2, 2); 20]);
     let (node, now) = in_round(&mut net);
     round_requests(node);
     node.handle_timeout(now + INTERVAL * 5);
@@ -94,7 +94,7 @@ fn after_a_long_pause_a_node_asks_many_peers_at_once_but_not_again_and_again() {
 
 #[test]
 fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
-    let mut net = Net::with(3, &[range(1, 2); 8]);
+    let mut net = Net::with(3, &[range(2, 2); 8]);
     let (node, now) = in_round(&mut net);
     assert_eq!(round_requests(node), 1);
 
@@ -112,7 +112,7 @@ fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
 /// Without pushes: what one peer sends, the next one receives immediately.
 #[test]
 fn a_round_forwards_changes_to_its_next_peer() {
-    let mut net = Net::with(4, &[range(1, 2); 4]);
+    let mut net = Net::with(4, &[range(2, 2); 4]);
     for host in 0..4 {
         net.node_mut(host).config.push_fanout = 0;
     }
@@ -142,7 +142,7 @@ fn a_round_forwards_changes_to_its_next_peer() {
 
 #[test]
 fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
-    let mut net = Net::with(5, &[range(1, 2); 20]);
+    let mut net = Net::with(5, &[range(2, 2); 20]);
     let (node, _) = in_round(&mut net);
 
     // Nothing arrives from now on.
@@ -166,7 +166,7 @@ fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
 fn when_half_of_all_messages_are_suddenly_lost_nearly_all_members_stay_alive() {
     let mut deaths = 0;
     for seed in 0..10 {
-        let mut net = Net::with(seed, &[range(1, 2); 20]);
+        let mut net = Net::with(seed, &[range(2, 2); 20]);
         net.settle();
         net.run_for(INTERVAL * 60);
         net.loss = 0.5;
@@ -180,7 +180,7 @@ fn when_half_of_all_messages_are_suddenly_lost_nearly_all_members_stay_alive() {
 
 #[test]
 fn a_node_whose_rounds_are_always_late_asks_less_instead_of_more() {
-    let mut net = Net::with(6, &[range(1, 2); 20]);
+    let mut net = Net::with(6, &[range(2, 2); 20]);
     let (node, mut now) = in_round(&mut net);
     for round in 0..12 {
         now = now + INTERVAL * 3 / 2;

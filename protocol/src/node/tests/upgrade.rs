@@ -57,18 +57,18 @@ fn assert_all_in(net: &mut Net, version: u8) {
 #[test]
 fn a_cluster_is_upgraded_node_by_node_without_a_lost_write() {
     for seed in 0..quick_or_full(1, 8) {
-        let mut net = Net::with(seed, &[range(1, 1); 7]);
+        let mut net = Net::with(seed, &[range(2, 2); 7]);
         net.loss = 0.05;
         let mut time = 0;
         write_everywhere(&mut net, time);
         net.expect_within(30, "agreement at first", Net::is_converged);
-        assert_all_in(&mut net, 1);
+        assert_all_in(&mut net, 2);
 
-        upgrade(&mut net, range(1, 2), &mut time);
-        assert_all_in(&mut net, 2);
-        // No node is limited to version 2 yet, so that nodes with the old build can return.
-        upgrade(&mut net, range(2, 2), &mut time);
-        assert_all_in(&mut net, 2);
+        upgrade(&mut net, range(2, 3), &mut time);
+        assert_all_in(&mut net, 3);
+        // No node is limited to version 3 yet, so that nodes with the old build can return.
+        upgrade(&mut net, range(3, 3), &mut time);
+        assert_all_in(&mut net, 3);
 
         for (id, host) in net.hosts.iter().enumerate() {
             let counters = host.node.as_ref().unwrap().counters();
@@ -83,9 +83,9 @@ fn a_cluster_is_upgraded_node_by_node_without_a_lost_write() {
 
 #[test]
 fn an_upgrade_can_be_taken_back() {
-    let mut net = Net::with(20, &[range(1, 1); 5]);
+    let mut net = Net::with(20, &[range(2, 2); 5]);
     let mut time = 0;
-    upgrade(&mut net, range(1, 2), &mut time);
-    upgrade(&mut net, range(1, 1), &mut time);
-    assert_all_in(&mut net, 1);
+    upgrade(&mut net, range(2, 3), &mut time);
+    upgrade(&mut net, range(2, 2), &mut time);
+    assert_all_in(&mut net, 2);
 }

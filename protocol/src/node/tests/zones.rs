@@ -13,7 +13,7 @@ fn link_local(host: usize, zone: u32) -> SocketAddr {
 fn settled(seed: u64) -> Net {
     let mut net = Net::new(seed, 6);
     (0..6).for_each(|host| net.hosts[host].addr = link_local(host, 2));
-    (0..5).for_each(|host| net.start(host, range(1, 2)));
+    (0..5).for_each(|host| net.start(host, range(2, 2)));
     net.settle();
     net.run_for(INTERVAL * 8);
     net
@@ -23,7 +23,7 @@ fn settled(seed: u64) -> Net {
 fn a_member_that_joins_or_restarts_is_never_shown_without_a_zone() {
     for (seed, newcomer) in [(1, 5), (2, 5), (3, 4), (4, 4)] {
         let mut net = settled(seed);
-        net.start(newcomer, range(1, 2));
+        net.start(newcomer, range(2, 2));
         for _ in 0..2_000 {
             net.run_for(Duration::from_millis(1));
             for host in 0..4 {

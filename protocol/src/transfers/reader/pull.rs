@@ -12,7 +12,7 @@ use crate::path::ValidatedPeer;
 use crate::transfers::Transfer;
 use crate::transfers::reader::status::missing_bytes;
 use crate::tuning::{CREDIT_ROUND_TRIPS, MAX_GOSSIPED_LEN};
-use crate::wire::{Annex, EncodeOptions, Held, MAX_HELD, Version, size};
+use crate::wire::{Annex, EncodeOptions, Held, MAX_HELD, size};
 
 /// A message to send to a source.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl Pull {
         &self,
         header: Header<'_>,
         members: &Members,
-        version: Version,
+        version: u8,
         room: usize,
     ) -> Vec<u8> {
         let Pull { nonce, mut step, window, .. } = *self;

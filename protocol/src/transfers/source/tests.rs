@@ -9,7 +9,7 @@ use crate::log::OwnLog;
 use crate::message::{Content, Echo, GossipKind, SenderEntry};
 use crate::transfers::PeerView;
 use crate::tuning::{MAX_GOSSIPED_LEN, MAX_REFERRAL_TIME};
-use crate::wire::{DecodeLimits, Held, Packet, Version, VersionRange};
+use crate::wire::{DecodeLimits, Held, Packet, VersionRange, WIRE_VERSION_MAX};
 
 pub(super) const LINK: LinkLimits = LinkLimits::new(64 << 10, 1_100_000).with_max_peers(Some(12));
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
@@ -143,6 +143,7 @@ pub(super) fn request(reader: &str, step: PullStep) -> Request {
         is_validated: true,
         is_multiplexed: true,
         is_pushed: false,
+        version: WIRE_VERSION_MAX,
         round_trip: Duration::from_millis(1),
     }
 }
@@ -155,7 +156,7 @@ fn describe(outgoing: ReplyMessages) -> impl Iterator<Item = String> {
         let Content::Gossip(gossip) = &message.content else { panic!("{message:?}") };
         let echo = Echo { is_token: false, is_pull: true, is_trial: false };
         let annex = packet.annex.as_ref();
-        let kind = match GossipKind::of(&message.header, gossip, annex, Version::V2, echo) {
+        let kind = match GossipKind::of(&message.header, gossip, annex, echo) {
             GossipKind::Busy(_) => "busy",
             GossipKind::Ready(_) => "ready",
             _ if gossip.give.is_empty() => "nothing",

@@ -298,8 +298,8 @@ proptest! {
     }
 
     #[test]
-    fn a_packet_keeps_its_bytes_through_serde(message in message(), version in 1_u8..=2) {
-        let bytes = message.encode_with(&EncodeOptions::default().with_version(version).unwrap());
+    fn a_packet_keeps_its_bytes_through_serde(message in message()) {
+        let bytes = message.encode();
         let packet = Packet::decode(&bytes, &DecodeLimits::default()).unwrap();
         let json = serde_json::to_string(&packet).unwrap();
         prop_assert_eq!(&serde_json::from_str::<Packet<'_>>(&json).unwrap().encode(), &bytes);

@@ -37,6 +37,7 @@ pub(super) fn message(message: &Message<'_>, compressed: bool) -> Value {
                 "wants": it.wants,
                 "have": it.have.as_ref().map(|have| ages.digest(have)),
                 "give": it.give.iter().map(|delta| ages.delta(delta)).collect::<Vec<_>>(),
+                "annex": null,
             });
             ("gossip", gossip)
         }

@@ -137,11 +137,7 @@ fn golden_messages_are_written_and_read_as_ever() {
 fn golden_rejections_are_rejected_for_their_reason() {
     let mut vectors = Vec::new();
     for (name, bytes) in rejected::all() {
-        let mut error = Message::decode(&bytes, &DecodeLimits::default()).expect_err(name);
-        if let DecodeError::UnsupportedVersion { max, .. } = &mut error {
-            // The file has the words of a reader of version 1.
-            *max = 1;
-        }
+        let error = Message::decode(&bytes, &DecodeLimits::default()).expect_err(name);
         let class = match &error {
             DecodeError::NotOurs => "not_ours",
             DecodeError::Truncated => "truncated",

@@ -1,7 +1,9 @@
 //! A `Packet` omits nothing, and deserialization lets in only what decoding does.
 
 use chitchat_protocol::message::{Content, Message};
-use chitchat_protocol::wire::{DecodeLimits, Envelope, Kind, Packet, encode_unsupported};
+use chitchat_protocol::wire::{
+    DecodeLimits, Envelope, Kind, Packet, WIRE_VERSION_MIN, encode_unsupported,
+};
 use serde_json::{Value, json};
 
 use super::{hex, read_vectors};
@@ -82,19 +84,26 @@ fn a_changed_packet_keeps_its_piece() {
     assert_eq!(gossip.give.len(), body["give"].as_array().unwrap().len());
 }
 
-/// Programs store this form, so it stays.
+/// Programs store this form, so it stays, also for a wire version that nodes no longer use.
 #[test]
-fn the_json_of_a_packet_is_as_ever() {
-    let packets: Vec<_> = golden_bytes().iter().map(|bytes| json!(decode(bytes))).collect();
-    let lines: String = packets.iter().map(|packet| format!("{packet}\n")).collect();
-    let path = super::path("packets.jsonl");
-    if !path.exists() && std::env::var("CHITCHAT_WRITE_GOLDEN").is_ok_and(|value| value == "1") {
-        std::fs::write(&path, lines).unwrap();
-    }
-    let stored = std::fs::read_to_string(path).unwrap();
-    assert!(stored.lines().count() > 0);
-    for line in stored.lines() {
-        assert!(packets.contains(&serde_json::from_str(line).unwrap()), "{line}");
+fn stored_packets_keep_their_json_and_their_bytes() {
+    let stored = std::fs::read_to_string(super::path("packets.jsonl")).unwrap();
+    let golden = golden_bytes();
+    assert_eq!(stored.lines().count(), golden.len());
+
+    for (line, mut bytes) in stored.lines().zip(golden) {
+        let packet: Packet<'_> = serde_json::from_str(line).unwrap();
+        let json: Value = serde_json::from_str(line).unwrap();
+        assert_eq!(json!(packet), json);
+        assert_eq!(
+            postcard::from_bytes(&postcard::to_stdvec(&packet).unwrap()),
+            Ok(packet.clone())
+        );
+
+        // A stored packet differs from its golden vector only in the versions of the envelope.
+        let Envelope { version, min_version, max_version, .. } = packet.envelope();
+        (bytes[2], bytes[5], bytes[6]) = (version, min_version, max_version);
+        assert_eq!(hex(&packet.encode()), hex(&bytes));
     }
 }
 
@@ -115,6 +124,10 @@ fn whatever_deserializes_is_encoded_without_loss() {
                     continue;
                 };
                 accepted += 1;
+                if packet.envelope().version < WIRE_VERSION_MIN {
+                    // Only stored packets have such a version, and it cannot be decoded.
+                    continue;
+                }
                 let mut read = json!(decode(&packet.encode()));
                 // Short bodies are never compressed.
                 read["compressed"] = json!(packet.envelope().flags == 1);

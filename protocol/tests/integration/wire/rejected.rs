@@ -36,8 +36,7 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
     let request = plain(&samples::request());
     let gossip = Gossip { give: vec![samples::delta()], ..Gossip::default() };
     let push = plain(&Message { content: Content::Gossip(gossip), ..samples::request() });
-    // Byte 6 is the newest version that the sender reads.
-    let unsupported = at(&encode_unsupported(1, 2), 6, 1);
+    let unsupported = encode_unsupported(1, 2);
     let too_high = [0x81, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x40];
     let sender = [&[6][..], b"node-1"].concat();
     let long_id = [&[0x80, 2][..], &[b'a'; 256]].concat();
@@ -48,9 +47,11 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
         ("text", b"GET / HTTP/1.1\r\n\r\n".to_vec()),
         ("cut within the envelope", request[..30].to_vec()),
         ("an envelope and nothing behind it", request[..BODY].to_vec()),
-        ("a byte too many", [&request[..], &[0]].concat()),
+        ("a byte too many", [&request[..], &[3, 0]].concat()),
+        ("an unknown annex", [&request[..], &[0]].concat()),
+        ("an earlier wire version", at(&at(&request, 2, 1), 5, 1)),
         ("an unknown wire version", at(&at(&request, 2, 9), 6, 9)),
-        ("a version outside the range of its sender", at(&request, 5, 2)),
+        ("a version outside the range of its sender", at(&request, 5, 3)),
         ("an unknown kind", at(&request, 3, 3)),
         ("an unknown flag in the envelope", at(&request, 4, 2)),
         ("an unsupported response with a body", [&unsupported[..], &[0]].concat()),

@@ -27,7 +27,7 @@ fn header() -> Header<'static> {
         cluster_id_hash: cluster_id_hash("golden"),
         nonce: 0x1122_3344_5566_7788,
         echo: 0,
-        versions: VersionRange::new(1, 1).unwrap(),
+        versions: VersionRange::new(2, 2).unwrap(),
         gossip_interval: Duration::from_millis(500),
         sender: SenderEntry {
             node_id: "node-1".into(),

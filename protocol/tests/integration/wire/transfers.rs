@@ -1,4 +1,4 @@
-//! Wire version 2, with messages that real nodes have sent.
+//! Transfers, with messages that real nodes have sent.
 //!
 //! What nodes send changes with their tuning, and the format does not. So `transfers.json` is a
 //! recording: `CHITCHAT_WRITE_GOLDEN=1` writes it only if it is missing.
@@ -97,14 +97,12 @@ fn role(message: &Value) -> Option<&'static str> {
 
 /// Asserts that Rust reads this, apart from the annex and the piece that [`Message`] leaves out.
 pub(super) fn assert_reads(bytes: &[u8], mut expected: Value) {
-    let annex = expected["body"].as_object_mut().unwrap().remove("annex");
+    let annex = expected["body"].get_mut("annex").map(Value::take);
     if annex.is_some_and(|annex| annex["kind"] == "piece") {
         expected["body"]["give"].as_array_mut().unwrap().pop();
     }
     let message = Message::decode(bytes, &DecodeLimits::default()).unwrap();
-    let mut read = describe::message(&message, bytes[4] == 1);
-    read["version"] = json!(bytes[2]);
-    assert_eq!(read, expected, "{}", hex(bytes));
+    assert_eq!(describe::message(&message, bytes[4] == 1), expected, "{}", hex(bytes));
 }
 
 fn golden() -> Vec<(Vec<u8>, Value)> {
@@ -156,8 +154,7 @@ fn both_decoders_reject_the_same_damaged_annexes() {
     let mut messages = Vec::new();
     for annex in [&[1, 1, 3, 1, 9, 3, 1, 8, 0, 0xAC, 2][..], &[2, 0xAC, 2, 0xE8, 7], &[3]] {
         let sound = [&bare, annex].concat();
-        // Byte 2 is the wire version.
-        for index in (bare.len()..sound.len()).chain([2]) {
+        for index in bare.len()..sound.len() {
             messages.push(sound[..index].to_vec());
             for byte in [0, 1, 2, 3, 4, 16, 17, 0x7F, 0xFF] {
                 messages.push([&sound[..index], &[byte], &sound[index + 1..]].concat());

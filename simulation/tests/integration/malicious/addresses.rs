@@ -43,7 +43,7 @@ fn an_address_that_is_said_to_be_that_of_many_nodes_gets_what_one_node_gets() {
         let addr = victim().to_string();
         let mut mallory = Puppet::member(&mut sim, "mallory", &[]);
         // After what it has written before.
-        let log = [("\0wire", "1-1"), ("\0addrs", ""), ("\0addrs", &*addr)];
+        let log = [("\0wire", "2-2"), ("\0addrs", ""), ("\0addrs", &*addr)];
         mallory.version = 3;
         let begin = sim.now();
         sim.tap = Some(Vec::new());

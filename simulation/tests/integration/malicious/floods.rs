@@ -46,7 +46,7 @@ fn a_message_with_many_states_of_one_log_costs_a_few_checks() {
     let mut mallory = mallory(&mut sim);
     let before = checks(&sim);
     let states = |number: usize| {
-        let mut log = vec![("\0wire", "1-1")];
+        let mut log = vec![("\0wire", "2-2")];
         log.extend(std::iter::repeat_n(("key", "1"), 10 + number));
         mallory.signed(Puppet::delta("mallory", mallory.incarnation, mallory.heartbeat, 0, &log))
     };

@@ -51,7 +51,7 @@ fn two_credentials_of_one_version_accuse_nobody_who_passes_them_on() {
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let addr = mallory.addr.to_string();
-        let mut keys = vec![("\0wire", "1-1"), ("\0addrs", &*addr), ("hers", "honest")];
+        let mut keys = vec![("\0wire", "2-2"), ("\0addrs", &*addr), ("hers", "honest")];
         for _ in 0..10 {
             for (host, number) in [(0, 0), (1, 1)] {
                 keys.push(("again", "1"));
@@ -80,7 +80,7 @@ fn a_credential_that_is_replaced_during_a_fetch_accuses_nobody_who_passes_it_on(
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let addr = mallory.addr.to_string();
-        let mut keys = vec![("\0wire", "1-1"), ("\0addrs", &*addr), ("hers", "honest")];
+        let mut keys = vec![("\0wire", "2-2"), ("\0addrs", &*addr), ("hers", "honest")];
         keys.extend([("a", "1"), ("b", "1"), ("c", "1")]);
         let (mut first, mut second) =
             (part(&sim, &mallory, &keys, (3, 4), 5, 1), part(&sim, &mallory, &keys, (4, 6), 5, 1));
@@ -128,7 +128,7 @@ fn a_credential_that_a_push_makes_obsolete_during_a_fetch_accuses_nobody_who_pas
         let mut sim = cluster(seed, 4);
         let mut mallory = mallory(&mut sim);
         let addr = mallory.addr.to_string();
-        let mut keys = vec![("\0wire", "1-1"), ("\0addrs", &*addr), ("hers", "honest")];
+        let mut keys = vec![("\0wire", "2-2"), ("\0addrs", &*addr), ("hers", "honest")];
         keys.extend([("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]);
         let [first, last] =
             [(3, 4), (4, 6)].map(|range| part(&sim, &mallory, &keys[..6], range, 4, 1));

@@ -52,8 +52,10 @@ impl Harness {
     /// Sends deltas to the node in one message.
     pub(super) fn relay(&mut self, give: impl Into<Vec<LogDelta<'static>>>) {
         let content = Content::Gossip(Gossip { give: give.into(), ..Gossip::default() });
-        let options = EncodeOptions::plain().with_version(2).expect("a supported version");
-        let message = self.mallory.message(3, self.mallory.token, content).encode_with(&options);
+        let message = self
+            .mallory
+            .message(3, self.mallory.token, content)
+            .encode_with(&EncodeOptions::plain());
         self.sim.inject_from(0, self.mallory.addr, "mallory".into(), &message);
     }
 

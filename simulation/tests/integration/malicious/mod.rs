@@ -144,7 +144,10 @@ fn true_part_from(sim: &mut Sim, mallory: &mut Puppet, host: HostId) -> LogDelta
         .map(|node| Puppet::claim(&node.id().node_id, node.incarnation(), 0, node.max_version()));
     let request = mallory.request(claims.collect());
     let logs = logs_in(&mallory.say(sim, host, &request));
-    logs.into_iter().find(|it| it.node_id == "node-2").expect("it is known there")
+    let part = logs.into_iter().find(|it| it.node_id == "node-2").expect("it is known there");
+
+    let is_offer = part.to == 0;
+    if is_offer { pulls::first_part(sim, mallory, host, &part) } else { part }
 }
 
 /// Repeats what a liar does until this holds.

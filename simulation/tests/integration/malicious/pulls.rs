@@ -6,11 +6,11 @@ use chitchat_protocol::digest::{Digest, LogState, Scope, Versions, short_hash};
 use chitchat_protocol::message::{Content, Gossip, Part};
 use chitchat_protocol::wire::{EncodeOptions, cluster_id_hash};
 use chitchat_protocol::{DeltaEntry, DeltaOp, LogDelta, Progress};
-use chitchat_simulation::{Bottleneck, Captured, Puppet, Sim, for_seeds_at_least};
+use chitchat_simulation::{Bottleneck, Captured, HostId, Puppet, Sim, for_seeds_at_least};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{cluster, isolate, mallory, true_part};
+use super::{cluster, isolate, logs_in, mallory, true_part};
 
 /// The kinds of annexes.
 const PULL: u64 = 1;
@@ -34,10 +34,10 @@ fn with_long_values(seed: u64) -> (Sim, Puppet, LogDelta<'static>) {
     (sim, mallory, LogDelta { from: 0, to: 0, entries: Vec::new(), ..part })
 }
 
-/// A message in wire version 2, followed by these varints.
+/// A message, followed by these varints.
 fn annexed(mallory: &Puppet, echo: u64, gossip: Gossip<'static>, annex: &[u64]) -> Vec<u8> {
-    let options = EncodeOptions::plain().with_version(2).expect("this build writes it");
-    let mut bytes = mallory.message(7, echo, Content::Gossip(gossip)).encode_with(&options);
+    let mut bytes =
+        mallory.message(7, echo, Content::Gossip(gossip)).encode_with(&EncodeOptions::plain());
     for &(mut number) in annex {
         while number >= 128 {
             bytes.push(number as u8 | 128);
@@ -46,6 +46,31 @@ fn annexed(mallory: &Puppet, echo: u64, gossip: Gossip<'static>, annex: &[u64]) 
         bytes.push(number as u8);
     }
     bytes
+}
+
+/// Pulls an offered log from a host, and returns its first part under the offered head.
+pub(super) fn first_part(
+    sim: &mut Sim,
+    mallory: &mut Puppet,
+    host: HostId,
+    offer: &LogDelta<'_>,
+) -> LogDelta<'static> {
+    let hash = short_hash(cluster_id_hash("sim"), 7, &offer.node_id, &offer.incarnation);
+    let listed = vec![LogState { position: 0, version: 0, progress: None }];
+    let have = Digest {
+        scope: Scope::Hashes { nonce: 7, hashes: vec![hash] },
+        versions: Versions { hashes: Vec::new(), listed },
+        ..Digest::default()
+    };
+    let gossip = Gossip { have: Some(have), wants: 2_000, ..Gossip::default() };
+
+    // The annex has one log, of which nothing is held.
+    let pull = annexed(mallory, mallory.token, gossip, &[PULL, 1, 0, 0, 0]);
+    let parts = logs_in(&mallory.say(sim, host, &pull));
+    let part = parts.into_iter().next().expect("the host is not busy");
+
+    // After an earlier pull, the host may serve an older state that it has pinned.
+    LogDelta { head: offer.head.clone(), ..part }
 }
 
 /// The piece of a value that node-2 has not written, and its annex.

@@ -287,7 +287,7 @@ fn a_node_with_two_histories_is_reported_and_all_end_with_one() {
             liar.say(sim, host, &follow_up);
         };
         let addr = mallory.addr.to_string();
-        let mut one = vec![("\0wire", "1-1"), ("\0addrs", &*addr), ("hers", "honest"), ("c", "1")];
+        let mut one = vec![("\0wire", "2-2"), ("\0addrs", &*addr), ("hers", "honest"), ("c", "1")];
         let mut other = one.clone();
         other[3] = ("c", "2");
         send(&mut sim, 0, &one);

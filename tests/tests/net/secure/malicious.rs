@@ -198,7 +198,7 @@ pub(crate) async fn invented_nodes_are_not_listed_and_keep_no_new_node_out<W: Wi
     let invent = |mallory: &LiarOver<W>, number: u64| {
         let puppet = &mallory.puppet;
         let name = format!("invented-{number}");
-        let keys = [("\0wire", "1-1"), ("key", "value")];
+        let keys = [("\0wire", "2-2"), ("key", "value")];
         let mut log =
             chitchat_simulation::Puppet::delta(&name, puppet.incarnation, number, 0, &keys);
         // Some without a signature, which proves nothing about mallory.
