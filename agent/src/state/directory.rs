@@ -10,6 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use tempfile::{Builder, NamedTempFile, TempPath};
 
 const VERSION: u32 = 1;
@@ -32,11 +33,27 @@ pub(super) struct Staged {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Envelope<T> {
+struct Envelope {
     version: u32,
-    /// The [`hash`] of `data` as compact JSON.
+    /// The [`hash`] of `data` as it is stored, so that it does not depend on the reader's types.
     checksum: String,
-    data: T,
+    data: Box<RawValue>,
+}
+
+impl Envelope {
+    fn wrap(data: &impl Serialize) -> io::Result<Envelope> {
+        let data = serde_json::value::to_raw_value(data)?;
+        Ok(Envelope { version: VERSION, checksum: hash(data.get().as_bytes()), data })
+    }
+
+    /// Returns the data of a file, or a description of its damage.
+    fn open<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+        let file: Envelope = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        if file.checksum != hash(file.data.get().as_bytes()) {
+            return Err("wrong checksum".to_owned());
+        }
+        serde_json::from_str(file.data.get()).map_err(|error| error.to_string())
+    }
 }
 
 /// What the files of all versions have.
@@ -50,10 +67,6 @@ pub(super) fn hash(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..32].to_owned()
 }
 
-fn checksum(data: &impl Serialize) -> io::Result<String> {
-    Ok(hash(&serde_json::to_vec(data)?))
-}
-
 pub(super) enum Content<T> {
     Missing,
     Damaged(String),
@@ -61,10 +74,7 @@ pub(super) enum Content<T> {
 }
 
 /// Reads a file without changing anything. Fails if its format is newer.
-pub(super) fn read<T: Serialize + DeserializeOwned>(
-    folder: &Path,
-    name: &str,
-) -> io::Result<Content<T>> {
+pub(super) fn read<T: DeserializeOwned>(folder: &Path, name: &str) -> io::Result<Content<T>> {
     let mut bytes = Vec::new();
     let file = File::open(folder.join(name));
     match file.and_then(|file| file.take(MAX_FILE_LEN).read_to_end(&mut bytes)) {
@@ -79,11 +89,7 @@ pub(super) fn read<T: Serialize + DeserializeOwned>(
             "{name} has the format version {version}, which needs a newer agent"
         )));
     }
-    Ok(match serde_json::from_slice::<Envelope<T>>(&bytes) {
-        Ok(file) if file.checksum == checksum(&file.data)? => Content::Whole(file.data),
-        Ok(_) => Content::Damaged("wrong checksum".to_owned()),
-        Err(error) => Content::Damaged(error.to_string()),
-    })
+    Ok(Envelope::open(&bytes).map_or_else(Content::Damaged, Content::Whole))
 }
 
 pub(super) fn names(folder: &Path) -> io::Result<Vec<String>> {
@@ -97,8 +103,7 @@ pub(super) fn is_journal(name: &str) -> bool {
 
 /// Writes a temporary file, without waiting for the disk.
 fn draft(folder: &Path, data: &impl Serialize) -> io::Result<NamedTempFile> {
-    let envelope = Envelope { version: VERSION, checksum: checksum(data)?, data };
-    let mut bytes = serde_json::to_vec(&envelope)?;
+    let mut bytes = serde_json::to_vec(&Envelope::wrap(data)?)?;
     bytes.push(b'\n');
     // Its errors would name the temporary file, and so differ each time.
     let plain = |error: io::Error| io::Error::from(error.kind());
@@ -154,10 +159,7 @@ impl Directory {
     }
 
     /// `None` if the file does not exist, or is damaged and has been set aside.
-    pub(super) fn read<T: Serialize + DeserializeOwned>(
-        &self,
-        name: &str,
-    ) -> io::Result<Option<T>> {
+    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         match read(&self.path, name)? {
             Content::Missing => Ok(None),
             Content::Whole(data) => Ok(Some(data)),

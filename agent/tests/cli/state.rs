@@ -184,6 +184,18 @@ fn of_a_stored_and_a_configured_value_the_later_change_wins() {
     assert_eq!(keys(&start(state, &args)), expected);
 }
 
+#[test]
+fn the_checksum_covers_the_stored_bytes_including_unknown_fields() {
+    let folder = crate::short_folder();
+    start(folder.path(), &[]).run(&["set", "drain", "no"]).success();
+    let data = r#"{"key":"drain","value":"yes","configured":null,"unknown":1}"#;
+    let checksum = &blake3::hash(data.as_bytes()).to_hex()[..32];
+    let content = format!(r#"{{"version":1,"checksum":"{checksum}","data":{data}}}"#);
+    fs::write(&files(folder.path())[0], content).expect("written");
+
+    assert_eq!(keys(&start(folder.path(), &[])), json!({"drain": "yes"}));
+}
+
 /// A limit on the size of files stands in for a full disk.
 #[test]
 fn a_set_that_cannot_be_stored_fails_and_changes_nothing() {
