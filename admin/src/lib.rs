@@ -33,7 +33,7 @@ use chitchat::ChitchatHandle;
 
 pub use access::Access;
 use health::Checkup;
-pub use key_store::KeyStore;
+pub use key_store::{KeyStore, KeyWrite, Persistence};
 pub use serving::{serve, serve_on_own_thread};
 
 /// For the agent, which is released together with this crate. Not part of the API.

@@ -426,7 +426,7 @@ pub struct Action {
 /// The body of `PUT /v1/keys/{key}` is the value. The query parameter `ttl=30s` sets a time to
 /// live. With `DELETE`, the key keeps its value for that time. While `chitchat hold` holds a key,
 /// changes by other clients fail with status 409.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct WriteResult {
@@ -445,6 +445,9 @@ pub struct WriteResult {
     /// member keeps it, and sends it when the problem is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<ProblemKind>,
+    /// Why the write will not survive a restart of the member, although it normally stores its keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_stored: Option<String>,
 }
 
 /// The body of `POST /v1/keys`: changes of up to 1,000 keys, which all members see together. If one
@@ -479,6 +482,9 @@ pub struct KeysChanged {
     /// The problem for which no other member gets the changes for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<ProblemKind>,
+    /// Why the changes will not survive a restart of the member, although it normally stores its keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_stored: Option<String>,
 }
 
 /// Where the responding member looks for its cluster.

@@ -1,7 +1,6 @@
 //! Routes that change the node's own keys.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use crate::api::{KeyChanges, KeysChanged, WriteResult};
 use crate::duration::parse_duration;
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
-use crate::key_store::KeyStore;
+use crate::key_store::{KeyWrite, Persistence};
 use crate::leases::{Holder, Leases, Outcome, Refusal};
 use crate::routes::query::Parameters;
 
@@ -28,7 +27,8 @@ trait Change: Send + 'static {
 
     fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<Self::Outcome, Refusal>;
 
-    fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()>;
+    /// Returns what a store has to know of each key.
+    fn writes(&self) -> Vec<(&str, KeyWrite<'_>)>;
 }
 
 /// A change of a key. Without a value, a deletion.
@@ -60,8 +60,13 @@ impl Change for One {
         }
     }
 
-    fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        store.write(&self.key, self.value.as_deref().filter(|_| self.ttl.is_none()), apply)
+    fn writes(&self) -> Vec<(&str, KeyWrite<'_>)> {
+        let write = match (&self.value, self.ttl, &self.holder) {
+            (Some(value), None, _) => KeyWrite::Set(value),
+            (Some(_), Some(_), _) | (None, None, Some(_)) => KeyWrite::Temporary,
+            (None, ..) => KeyWrite::Delete,
+        };
+        vec![(&self.key, write)]
     }
 }
 
@@ -90,17 +95,21 @@ impl Change for Several {
         leases.unless_held(keys, || node.apply_batch(&batch))
     }
 
-    fn store(&self, store: &dyn KeyStore, apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        let set = self.changes.set.iter();
-        let set = set.map(|(key, value)| (&**key, self.ttl.is_none().then_some(&**value)));
+    fn writes(&self) -> Vec<(&str, KeyWrite<'_>)> {
+        let set = self.changes.set.iter().map(|(key, value)| match self.ttl {
+            Some(_) => (&**key, KeyWrite::Temporary),
+            None => (&**key, KeyWrite::Set(value)),
+        });
         let deleted: BTreeSet<&str> = self.changes.delete.iter().map(String::as_str).collect();
-        let changes: Vec<_> = set.chain(deleted.into_iter().map(|key| (key, None))).collect();
-        store.write_all(&changes, apply)
+        set.chain(deleted.into_iter().map(|key| (key, KeyWrite::Delete))).collect()
     }
 }
 
 /// Applies a change, through the store if there is one.
-async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, ErrorResponse> {
+async fn write<C: Change>(
+    checkup: &Checkup,
+    change: C,
+) -> Result<(C::Outcome, Persistence), ErrorResponse> {
     let node = checkup.node.clone();
     let leases = Arc::clone(&checkup.leases);
     let apply = move |change: &C| {
@@ -114,26 +123,29 @@ async fn write<C: Change>(checkup: &Checkup, change: C) -> Result<C::Outcome, Er
         })
     };
 
-    let Some(store) = checkup.store.clone() else { return apply(&change) };
+    let Some(store) = checkup.store.clone() else {
+        return Ok((apply(&change)?, Persistence::Stored));
+    };
     let through_store = move || {
         let mut applied = Err(ErrorResponse::internal("the key store did not apply the change"));
-        let stored = change.store(&*store, &mut || {
+        let stored = store.write(&change.writes(), &mut || {
             applied = apply(&change);
             applied.is_ok()
         });
-        stored.map_err(|error| {
+        let persistence = stored.map_err(|error| {
             ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
         })?;
-        applied
+        Ok((applied?, persistence))
     };
     run_blocking(through_store).await.map_err(|error| ErrorResponse::internal(error.to_string()))?
 }
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {
-    let Outcome { version, is_held: held } = write(checkup, change).await?;
+    let (Outcome { version, is_held: held }, persistence) = write(checkup, change).await?;
     let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
-    Ok(Json(WriteResult { version, generation_id, max_version, held, held_back }))
+    let not_stored = persistence.into_reason();
+    Ok(Json(WriteResult { version, generation_id, max_version, held, held_back, not_stored }))
 }
 
 /// The end of the node's log, which includes all completed writes.
@@ -188,10 +200,11 @@ pub(crate) async fn change(
     }
     let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
 
-    let changed = write(&checkup, Several { changes, ttl }).await?;
+    let (changed, persistence) = write(&checkup, Several { changes, ttl }).await?;
     let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
-    Ok(Json(KeysChanged { changed, generation_id, max_version, held_back }))
+    let not_stored = persistence.into_reason();
+    Ok(Json(KeysChanged { changed, generation_id, max_version, held_back, not_stored }))
 }
 
 fn parse(body: &str) -> Result<KeyChanges, String> {

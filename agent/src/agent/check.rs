@@ -4,7 +4,7 @@ use chitchat::__internal::{address_warnings, value_limit_warning};
 use serde::Serialize;
 
 use super::credentials;
-use crate::config::{Config, SECRET_VARIABLE, SETTINGS};
+use crate::config::{Config, Origin, SECRET_VARIABLE, SETTINGS, StateDir};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
 
@@ -58,5 +58,13 @@ fn rows(config: &Config) -> Vec<Row<'_>> {
         values: vec!["(hidden)"],
         origin: SECRET_VARIABLE.to_owned(),
     });
-    settings.chain(secret).chain(keys).collect()
+    let state_dir = match &config.state_dir {
+        StateDir::Default(Some(path)) => path.to_str().map(|path| Row {
+            name: "state_dir".to_owned(),
+            values: vec![path],
+            origin: Origin::Default.to_string(),
+        }),
+        _ => None,
+    };
+    settings.chain(state_dir).chain(secret).chain(keys).collect()
 }

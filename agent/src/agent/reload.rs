@@ -30,8 +30,8 @@ pub(super) struct Reloader {
 /// With a state folder, a reload goes through these.
 pub(super) struct Stored {
     pub(super) keys: Arc<StoredKeys>,
-    /// The configured seeds, to which the stored peers are added.
-    pub(super) seeds: watch::Sender<Vec<String>>,
+    /// The configured seeds, to which the stored peers are added. `None` if no peers are stored.
+    pub(super) seeds: Option<watch::Sender<Vec<String>>>,
 }
 
 impl Reloader {
@@ -82,8 +82,8 @@ impl Reloader {
     }
 
     fn apply_seeds(&self, new: &Config) -> Result<(), String> {
-        if let Some(stored) = &self.stored {
-            stored.seeds.send_replace(new.seeds.clone());
+        if let Some(Stored { seeds: Some(seeds), .. }) = &self.stored {
+            seeds.send_replace(new.seeds.clone());
         } else if let Err(error) = self.node.set_seeds(&new.seeds) {
             tracing::error!(%error, "the previous seeds stay in use");
             return Err(error.to_string());

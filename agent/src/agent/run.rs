@@ -88,8 +88,7 @@ pub(super) async fn run(
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
 
-    let mut state = config.state_dir.as_ref().map(|path| State::open(path, &config)).transpose()?;
-    let state_lock = state.as_ref().map(|state| state.lock.clone());
+    let mut state = State::open(&config)?;
     let listeners = Listeners::open(&config.admin).await?;
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
@@ -180,6 +179,8 @@ pub(super) async fn run(
 
     if may_kill_client {
         let socket = served.end_keeping_socket().await;
+        let stored = running.reloader.stored.as_ref();
+        let state_lock = stored.and_then(|stored| stored.keys.lock_probe());
         return ended.map(|()| Some(Handover { socket, state_lock }));
     }
     served.end().await;
@@ -194,6 +195,8 @@ fn start_storing(
     tasks: &mut JoinSet<()>,
 ) -> Stored {
     let State { keys, peers, .. } = state;
+    let Some(peers) = peers else { return Stored { keys, seeds: None } };
+
     let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
     let grace_period = config.node.protocol().dead_node_grace_period();
 
@@ -204,7 +207,7 @@ fn start_storing(
             Err(error) => tracing::error!(%error, "peers are no longer stored"),
         }
     });
-    Stored { keys, seeds }
+    Stored { keys, seeds: Some(seeds) }
 }
 
 async fn log_incomplete_join(node: ChitchatHandle) {

@@ -9,6 +9,7 @@ mod flags;
 pub(crate) mod parse;
 pub(crate) mod paths;
 mod settings;
+mod state_dir;
 mod tidy;
 mod tls;
 mod tuning;
@@ -30,6 +31,7 @@ pub(crate) use flags::Flags;
 use parse::{accepted, address, boolean, choice, id, log_filter, text, without_scheme};
 use paths::{default_file, default_socket, expand_home};
 pub(crate) use settings::{Given, Origin, SETTINGS, Values};
+pub(crate) use state_dir::StateDir;
 pub(crate) use tls::{SECRET_VARIABLE, TlsFiles};
 
 #[derive(Clone, Debug)]
@@ -123,7 +125,7 @@ pub(crate) struct Config {
     pub(crate) keys: BTreeMap<String, String>,
     pub(crate) transport: Transport,
     pub(crate) admin: AdminConfig,
-    pub(crate) state_dir: Option<PathBuf>,
+    pub(crate) state_dir: StateDir,
     pub(crate) on_sigterm: OnSigterm,
     pub(crate) log: Targets,
     pub(crate) log_format: LogFormat,
@@ -195,14 +197,10 @@ impl Config {
         let transport = transport?;
         let warnings = tuning::unused(&values, transport.name());
 
-        // An empty value switches off what an earlier source has set.
-        let is_on = values.given("state_dir").iter().all(|given| !given.text.is_empty());
-        let state_dir = if is_on { values.path("state_dir") } else { None };
-
         Ok(Config {
             seeds: node.seeds().to_vec(),
+            state_dir: StateDir::new(&values, &node),
             node,
-            state_dir,
             builder,
             warnings,
             keys,

@@ -156,7 +156,8 @@ pub(super) static BASIC: &[Setting] = &[
         value: "DIR",
         takes: Takes::One,
         default: "",
-        help: "Directory that persists recent peers and keys set by clients across restarts",
+        help: "Directory that keeps keys set by clients, and recent peers, across restarts; \
+               /dev/null keeps nothing [default: only keys, under ~/.local/state/chitchat]",
     },
     Setting {
         name: "ready_min_nodes",

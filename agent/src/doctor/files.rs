@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::{Findings, Level, blocking};
-use crate::config::{Config, TlsFiles};
+use crate::config::{Config, StateDir, TlsFiles};
 use crate::output::brief;
 use crate::ownership;
 
@@ -88,11 +88,12 @@ fn how_to_protect(path: &Path, file: &Metadata, examiner: Examiner) -> String {
 }
 
 fn examine_state(config: &Config, findings: &mut Findings) {
-    if config.state_dir.is_none() {
-        return;
-    }
+    let is_configured = matches!(config.state_dir, StateDir::Configured(_));
     match crate::state::check(config) {
-        Ok(None) => findings.add(Level::Good, "state", "the directory is writable"),
+        Ok(None) if is_configured => {
+            findings.add(Level::Good, "state", "the directory is writable");
+        }
+        Ok(None) => {}
         Ok(Some(warning)) => findings.add(Level::Warning, "state", warning),
         Err(error) => findings.add(Level::Fault, "state", error),
     }

@@ -199,6 +199,7 @@ listen = {listen:?}
 advertise = {advertise:?}
 seeds = {seeds:?}
 gossip_interval = "{interval}"
+state_dir = "/dev/null"
 [tls]
 ca = "ca.pem"
 cert = "cert.pem"

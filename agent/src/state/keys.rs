@@ -1,4 +1,4 @@
-//! Keys that clients have set. Of a stored and a configured value, the later change wins.
+//! Keys that clients have set or deleted. Of a stored and a configured change, the later one wins.
 //!
 //! A disk can take seconds. So a change waits only for changes of the same keys, and one that
 //! concerns no file, such as the renewal of a key with a time to live, does not touch the disk.
@@ -7,26 +7,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use chitchat_admin::KeyStore;
-use serde::{Deserialize, Serialize};
+use chitchat_admin::{KeyStore, KeyWrite, Persistence};
 
-use super::directory::{self, Content, Directory, hash};
+use super::LockProbe;
+use super::default_directory::DefaultDirectory;
+use super::directory::{self, Content, Directory, Staged};
+use super::records::{self, KeyValues, Record, deletion_file, value_file};
 
-type KeyValues = BTreeMap<String, String>;
-
-/// A key and its new value. `None` if it has no lasting one.
+/// A key and its new value in the configuration. `None` if it was removed there.
 pub(crate) type Change<'a> = (&'a str, Option<&'a str>);
 
-#[derive(PartialEq, Serialize, Deserialize)]
-struct Record<Text> {
-    key: Text,
-    value: Text,
-    /// The key's value in the configuration at the time of the write.
-    configured: Option<Text>,
+/// What overrides the configuration, by key. `None` is a deletion.
+pub(crate) type Restored = BTreeMap<String, Option<String>>;
+
+/// Files by name, with their new content, or `None` to remove them.
+type Files = Vec<(String, Option<Record>)>;
+
+pub(super) enum Location {
+    /// A change that cannot be stored here fails.
+    Configured(Arc<Directory>),
+    /// A change that cannot be stored here is applied, and its client is told.
+    Default(DefaultDirectory),
 }
 
 pub(crate) struct StoredKeys {
-    folder: Arc<Directory>,
+    location: Location,
     /// Never locked while the disk is used.
     index: Mutex<Index>,
     released: Condvar,
@@ -36,85 +41,129 @@ pub(crate) struct StoredKeys {
 struct Index {
     /// The keys of the configuration.
     configured: KeyValues,
-    /// The keys that may have a file.
-    stored: BTreeSet<String>,
+    /// The names of the files that may exist.
+    files: BTreeSet<String>,
     /// The keys whose last write has failed, so the disk may lack what their files appear to hold.
     unconfirmed: BTreeSet<String>,
     /// The keys that are being changed.
     reserved: BTreeSet<String>,
 }
 
+impl Index {
+    /// Returns the files that a write replaces or removes.
+    fn files_of(&self, key: &str, write: KeyWrite<'_>) -> Files {
+        let configured = self.configured.get(key);
+        let record = |value: Option<&str>| {
+            let value = value.map(str::to_owned);
+            Some(Record { key: key.to_owned(), value, configured: configured.cloned() })
+        };
+
+        let mut files = match write {
+            KeyWrite::Set(value) => {
+                vec![(value_file(key), record(Some(value))), (deletion_file(key), None)]
+            }
+            KeyWrite::Delete if configured.is_some() => {
+                vec![(deletion_file(key), record(None)), (value_file(key), None)]
+            }
+            // A deletion stays, so that a temporary value does not bring the configured one back.
+            KeyWrite::Delete | KeyWrite::Temporary => vec![(value_file(key), None)],
+        };
+        files.retain(|(name, record)| record.is_some() || self.files.contains(name));
+        files
+    }
+}
+
 /// Keeps other changes of these keys waiting, so that the node and the files see the same order.
 struct Reservation<'a> {
-    keys: &'a StoredKeys,
-    changes: &'a [Change<'a>],
+    store: &'a StoredKeys,
+    keys: Vec<&'a str>,
 }
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let mut index = self.keys.index();
-        for (key, _) in self.changes {
+        let mut index = self.store.index();
+        for key in &self.keys {
             index.reserved.remove(*key);
         }
-        self.keys.released.notify_all();
+        self.store.released.notify_all();
     }
 }
 
-fn file_name(key: &str) -> String {
-    format!("key-{}.json", hash(key.as_bytes()))
-}
-
-pub(super) fn is_key_file(name: &str) -> bool {
-    let hash = name.strip_prefix("key-").and_then(|rest| rest.strip_suffix(".json"));
-    hash.is_some_and(|hash| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
-}
-
 impl StoredKeys {
-    pub(super) fn new(folder: Arc<Directory>, configured: KeyValues) -> StoredKeys {
+    pub(super) fn new(location: Location, configured: KeyValues) -> StoredKeys {
         let index = Mutex::new(Index { configured, ..Index::default() });
-        StoredKeys { folder, index, released: Condvar::new() }
+        StoredKeys { location, index, released: Condvar::new() }
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes all keys at once, so that two changes never wait for each other.
-    fn reserve<'a>(&'a self, changes: &'a [Change<'a>]) -> Reservation<'a> {
-        let is_taken = |index: &mut Index| changes.iter().any(|it| index.reserved.contains(it.0));
+    /// Takes all keys together, so that two changes never wait for each other.
+    fn reserve<'a, T>(&'a self, changes: &[(&'a str, T)]) -> Reservation<'a> {
+        let keys: Vec<_> = changes.iter().map(|(key, _)| *key).collect();
+        let is_taken = |index: &mut Index| keys.iter().any(|key| index.reserved.contains(*key));
         let index = self.released.wait_while(self.index(), is_taken);
         let mut index = index.unwrap_or_else(PoisonError::into_inner);
-        index.reserved.extend(changes.iter().map(|(key, _)| (*key).to_owned()));
-        Reservation { keys: self, changes }
+        index.reserved.extend(keys.iter().map(|key| (*key).to_owned()));
+        Reservation { store: self, keys }
     }
 
-    /// Reads all keys, and drops those that have changed in the configuration since.
-    pub(super) fn load(&self) -> io::Result<KeyValues> {
+    /// Returns the directory. A default one may first have to be created.
+    fn folder(&self) -> io::Result<Arc<Directory>> {
+        match &self.location {
+            Location::Configured(folder) => Ok(Arc::clone(folder)),
+            Location::Default(default) => default.open(|folder| self.load(folder).map(drop)),
+        }
+    }
+
+    /// Reads the changes of earlier runs. Only a configured directory can make this fail.
+    pub(super) fn restore(&self) -> io::Result<Restored> {
+        match &self.location {
+            Location::Configured(folder) => self.load(folder),
+            Location::Default(default) if default.exists() => Ok(self.restore_default(default)),
+            Location::Default(_) => Ok(Restored::new()),
+        }
+    }
+
+    fn restore_default(&self, default: &DefaultDirectory) -> Restored {
+        let mut restored = Restored::new();
+        let opened = default.open(|folder| self.load(folder).map(|found| restored = found));
+        let Err(error) = opened else { return restored };
+        default.report(&error);
+
+        // The previous run may not have exited yet, and its keys still apply.
         let configured = self.index().configured.clone();
-        let (mut restored, mut has_removed) = (KeyValues::new(), false);
-        for name in self.folder.names()?.iter().filter(|name| is_key_file(name)) {
-            let Some(record) = self.folder.read::<Record<String>>(name)? else { continue };
-            if record.configured.as_ref() == configured.get(&record.key) {
-                restored.insert(record.key, record.value);
-            } else {
-                tracing::info!(key = record.key, "the changed configuration replaces a stored key");
-                self.folder.unlink(name)?;
-                has_removed = true;
+        match default.trusted_path().and_then(|path| records::peek(path, &configured)) {
+            Ok(records) => self.register(records),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the stored keys: starting without them");
+                Restored::new()
             }
         }
-        if has_removed {
-            self.folder.sync()?;
-        }
-        self.index().stored = restored.keys().cloned().collect();
-        Ok(restored)
+    }
+
+    fn load(&self, folder: &Directory) -> io::Result<Restored> {
+        let configured = self.index().configured.clone();
+        Ok(self.register(records::load(folder, &configured)?))
+    }
+
+    /// Makes these the known files, and returns their effect.
+    fn register(&self, mut records: Vec<Record>) -> Restored {
+        self.index().files = records.iter().map(Record::file_name).collect();
+
+        // Values come last, and so replace deletions.
+        records.sort_by_key(|record| record.value.is_some());
+        records.into_iter().map(|record| (record.key, record.value)).collect()
     }
 
     /// Keeps a value that the node no longer accepts out of its way.
     pub(crate) fn set_aside(&self, key: &str, reason: &str) -> io::Result<()> {
-        self.folder.set_aside(&file_name(key), reason)
+        let moved = self.folder().and_then(|folder| folder.set_aside(&value_file(key), reason));
+        self.outcome(moved, "the stored key cannot be set aside").map(drop)
     }
 
-    /// Removes the stored values of keys that have changed in the configuration.
+    /// Removes the stored changes of keys that have changed in the configuration.
     ///
     /// `apply` writes the changes to the node. If that fails, nothing changes here either.
     pub(crate) fn reconfigure(
@@ -122,23 +171,26 @@ impl StoredKeys {
         changes: &[Change<'_>],
         apply: impl Fn() -> io::Result<()>,
     ) -> io::Result<()> {
-        let removals: Vec<Change<'_>> = changes.iter().map(|(key, _)| (*key, None)).collect();
-        let reservation = self.reserve(&removals);
+        let reservation = self.reserve(changes);
         apply()?;
         self.record_configured(changes);
 
-        let files = self.files(&removals);
+        let names = changes.iter().flat_map(|(key, _)| [value_file(key), deletion_file(key)]);
+        let stored = names.filter(|name| self.index().files.contains(name));
+        let files: Files = stored.map(|name| (name, None)).collect();
         if files.is_empty() {
             return Ok(());
         }
 
-        // A full disk has no room for a journal. If a crash then leaves some of the files behind,
-        // `load` drops them, because they name the previous configured value.
-        let staged = self.folder.stage(files.iter().map(|(name, _)| (name.clone(), None::<()>)));
-        let removed = staged
-            .and_then(|staged| self.folder.commit(staged))
-            .or_else(|_| files.iter().try_for_each(|(name, _)| self.folder.unlink(name)));
-        self.finish(reservation, removed)
+        let removed = self.folder().and_then(|folder| {
+            // A full disk has no room for a journal. If a crash then leaves some of the files
+            // behind, `load` drops them, because they name the previous configured value.
+            let removed = stage(&folder, files.iter())
+                .and_then(|staged| folder.commit(staged))
+                .or_else(|_| files.iter().try_for_each(|(name, _)| folder.unlink(name)));
+            self.finish(&folder, reservation, &files, removed)
+        });
+        self.outcome(removed, "a restart may undo this change").map(drop)
     }
 
     fn record_configured(&self, changes: &[Change<'_>]) {
@@ -151,98 +203,142 @@ impl StoredKeys {
         }
     }
 
-    /// Finds out whether the folder can be written now. Blocks.
+    /// Finds out whether a configured directory can be written now. Blocks.
     pub(crate) fn probe(&self) {
-        self.folder.probe();
+        if let Location::Configured(folder) = &self.location {
+            folder.probe();
+        }
     }
 
-    /// The files to replace or remove.
-    fn files(&self, changes: &[Change<'_>]) -> Vec<(String, Option<Record<String>>)> {
+    /// `None` if no directory is locked.
+    pub(crate) fn lock_probe(&self) -> Option<LockProbe> {
+        match &self.location {
+            Location::Configured(folder) => Some(LockProbe::of(folder)),
+            Location::Default(default) => default.opened().as_ref().map(LockProbe::of),
+        }
+    }
+
+    fn files(&self, changes: &[(&str, KeyWrite<'_>)]) -> Files {
         let index = self.index();
-        let file = |&(key, value): &Change<'_>| {
-            let configured = index.configured.get(key).cloned();
-            let record = value.map(|it| Record { key: key.into(), value: it.into(), configured });
-            (record.is_some() || index.stored.contains(key)).then(|| (file_name(key), record))
-        };
-        changes.iter().filter_map(file).collect()
+        changes.iter().flat_map(|&(key, write)| index.files_of(key, write)).collect()
+    }
+
+    /// Writes what the changes need to the disk, without putting it into effect.
+    fn prepare(
+        &self,
+        changes: &[(&str, KeyWrite<'_>)],
+    ) -> io::Result<(Arc<Directory>, Files, Staged)> {
+        // Opening the directory can reveal further files.
+        let folder = self.folder()?;
+        let files = self.files(changes);
+
+        // Even if no file remains, the directory is synced later, because the write that has stored
+        // these values may still be waiting for that.
+        let outdated = files.iter().filter(|(name, record)| {
+            record.as_ref().is_none_or(|record| !self.is_stored(&folder, name, record))
+        });
+        let staged = stage(&folder, outdated)?;
+        Ok((folder, files, staged))
     }
 
     /// Whether a file already holds this record.
-    fn is_stored(&self, name: &str, record: &Record<String>) -> bool {
+    fn is_stored(&self, folder: &Directory, name: &str, record: &Record) -> bool {
         let is_unconfirmed = self.index().unconfirmed.contains(&record.key);
         !is_unconfirmed
             && matches!(
-                directory::read::<Record<String>>(&self.folder.path, name),
+                directory::read::<Record>(&folder.path, name),
                 Ok(Content::Whole(found)) if found == *record
             )
     }
 
-    /// Records which keys have a file after a commit, releases them, and waits for the disk.
-    fn finish(&self, reservation: Reservation<'_>, committed: io::Result<()>) -> io::Result<()> {
-        let changes = reservation.changes;
+    /// Records which files exist after a commit, releases their keys, and waits for the disk.
+    fn finish(
+        &self,
+        folder: &Directory,
+        reservation: Reservation<'_>,
+        files: &Files,
+        committed: io::Result<()>,
+    ) -> io::Result<()> {
+        let keys = reservation.keys.clone();
         let mut index = self.index();
-        for (key, value) in changes {
+        for key in &keys {
             index.unconfirmed.remove(*key);
-            if value.is_some() {
-                index.stored.insert((*key).to_owned());
+        }
+        for (name, record) in files {
+            if record.is_some() {
+                index.files.insert(name.clone());
             } else if committed.is_ok() {
-                index.stored.remove(*key);
+                index.files.remove(name);
             }
         }
         drop(index);
         drop(reservation);
 
-        let stored = committed.and_then(|()| self.folder.sync());
-        stored.map_err(|error| {
-            self.index().unconfirmed.extend(changes.iter().map(|(key, _)| (*key).to_owned()));
-            self.explain(&error, "a restart may undo this change")
-        })
+        let stored = committed.and_then(|()| folder.sync());
+        if stored.is_err() {
+            self.index().unconfirmed.extend(keys.into_iter().map(str::to_owned));
+        }
+        stored
     }
 
-    fn explain(&self, error: &io::Error, outcome: &str) -> io::Error {
-        let path = self.folder.path.display();
-        io::Error::other(format!(
-            "cannot write to {path}, so {outcome}: {error}; check the free space and permissions"
-        ))
+    /// Decides what a failure of the disk means. `consequence` describes it if it is an error.
+    fn outcome(&self, stored: io::Result<()>, consequence: &str) -> io::Result<Persistence> {
+        match (stored, &self.location) {
+            (Ok(()), _) => Ok(Persistence::Stored),
+            (Err(error), Location::Default(default)) => {
+                Ok(Persistence::NotStored(default.report(&error)))
+            }
+            (Err(error), Location::Configured(folder)) => Err(io::Error::other(format!(
+                "cannot write to {}, so {consequence}: {error}; check the free space and \
+                 permissions",
+                folder.path.display()
+            ))),
+        }
     }
+}
+
+fn stage<'a>(
+    folder: &Directory,
+    files: impl Iterator<Item = &'a (String, Option<Record>)>,
+) -> io::Result<Staged> {
+    folder.stage(files.map(|(name, record)| (name.clone(), record.as_ref())))
 }
 
 impl KeyStore for StoredKeys {
     fn write(
         &self,
-        key: &str,
-        value: Option<&str>,
+        changes: &[(&str, KeyWrite<'_>)],
         apply: &mut dyn FnMut() -> bool,
-    ) -> io::Result<()> {
-        self.write_all(&[(key, value)], apply)
-    }
-
-    fn write_all(&self, changes: &[Change<'_>], apply: &mut dyn FnMut() -> bool) -> io::Result<()> {
+    ) -> io::Result<Persistence> {
         let reservation = self.reserve(changes);
-        let mut files = self.files(changes);
-        if files.is_empty() {
+        if self.files(changes).is_empty() {
             apply();
-            return Ok(());
+            return Ok(Persistence::Stored);
         }
 
-        // Even if no file remains, the directory is synced, because the write that has stored
-        // these values may still be waiting for that.
-        files.retain(|(name, record)| {
-            record.as_ref().is_none_or(|record| !self.is_stored(name, record))
-        });
-
-        let unchanged =
-            if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };
-        let staged = self.folder.stage(files).map_err(|error| self.explain(&error, unchanged))?;
+        let (folder, files, staged) = match self.prepare(changes) {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                let unchanged =
+                    if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };
+                let not_stored = self.outcome(Err(error), unchanged)?;
+                apply();
+                return Ok(not_stored);
+            }
+        };
         if !apply() {
-            return Ok(());
+            return Ok(Persistence::Stored);
         }
 
-        self.finish(reservation, self.folder.commit(staged))
+        let stored = self.finish(&folder, reservation, &files, folder.commit(staged));
+        self.outcome(stored, "a restart may undo this change")
     }
 
     fn fault(&self) -> Option<String> {
-        self.folder.fault()
+        match &self.location {
+            Location::Configured(folder) => folder.fault(),
+            Location::Default(_) => None,
+        }
     }
 }
 
@@ -258,18 +354,20 @@ mod tests {
     fn a_write_is_not_skipped_after_a_failure_or_if_its_file_is_damaged() {
         let folder = tempfile::tempdir().unwrap();
         let directory = Arc::new(Directory::lock(folder.path()).unwrap());
-        let keys = StoredKeys::new(directory, KeyValues::new());
-        let file = folder.path().join(file_name("key"));
-        let changes = [("key", Some("value"))];
+        let keys = StoredKeys::new(Location::Configured(Arc::clone(&directory)), KeyValues::new());
+        let file = folder.path().join(value_file("key"));
+        let changes = [("key", KeyWrite::Set("value"))];
         let replaces_file = || {
             let inode = || file.metadata().map(|file| file.ino()).ok();
             let before = inode();
-            keys.write_all(&changes, &mut || true).unwrap();
+            keys.write(&changes, &mut || true).unwrap();
             inode() != before
         };
         assert_eq!([replaces_file(), replaces_file()], [true, false]);
 
-        keys.finish(keys.reserve(&changes), Err(io::ErrorKind::StorageFull.into())).unwrap_err();
+        let failure = Err(io::ErrorKind::StorageFull.into());
+        keys.finish(&directory, keys.reserve(&changes), &keys.files(&changes), failure)
+            .unwrap_err();
         assert_eq!([replaces_file(), replaces_file()], [true, false]);
 
         std::fs::write(&file, "damaged").unwrap();
@@ -280,9 +378,10 @@ mod tests {
     fn the_node_and_the_disk_get_concurrent_changes_of_a_key_in_the_same_order() {
         let folder = tempfile::tempdir().unwrap();
         let directory = Arc::new(Directory::lock(folder.path()).unwrap());
-        let keys = StoredKeys::new(directory, KeyValues::new());
+        let keys = StoredKeys::new(Location::Configured(directory), KeyValues::new());
         let (applied, is_applied) = mpsc::channel();
-        let delete = || keys.write("key", None, &mut || applied.send(()).is_ok()).unwrap();
+        let delete =
+            || keys.write(&[("key", KeyWrite::Delete)], &mut || applied.send(()).is_ok()).unwrap();
 
         std::thread::scope(|scope| {
             let mut apply = || {
@@ -291,9 +390,9 @@ mod tests {
                 assert!(!has_overtaken);
                 true
             };
-            keys.write("key", Some("value"), &mut apply).unwrap();
+            keys.write(&[("key", KeyWrite::Set("value"))], &mut apply).unwrap();
         });
 
-        assert_eq!(keys.load().unwrap(), KeyValues::new());
+        assert_eq!(keys.restore().unwrap(), Restored::new());
     }
 }

@@ -1,61 +1,91 @@
-//! The state folder: what an agent keeps over restarts.
+//! The state directory: what an agent keeps over restarts.
 //!
-//! `owner.json` names the node, `peers.json` has recent peers, and each key has a file
-//! `key-HASH.json`. So a write costs the same however many keys there are, a damaged file loses one
-//! key, and deleting works on a full disk.
+//! `owner.json` names the node, `peers.json` has recent peers, and each key has a file of its own.
+//! So a write costs the same however many keys there are, and a damaged file loses one key.
 
+mod default_directory;
 mod directory;
 mod keys;
 mod owner;
 mod peers;
+mod records;
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use default_directory::DefaultDirectory;
 use directory::{Content, Directory};
-pub(crate) use keys::{Change, StoredKeys};
+use keys::Location;
+pub(crate) use keys::{Change, Restored, StoredKeys};
 use owner::Owner;
 pub(crate) use peers::StoredPeers;
 use rustix::fs::Access;
 
-use crate::config::Config;
+use crate::config::{Config, StateDir};
 use crate::exit::Failure;
 
-/// What was found in the state folder. The folder is locked while `keys` or `peers` exists.
+/// What was found in the state directory. Its lock lasts while `keys` or `peers` exists.
 pub(crate) struct State {
     pub(crate) keys: Arc<StoredKeys>,
-    /// The stored values, which override the configured ones.
-    pub(crate) restored: BTreeMap<String, String>,
-    pub(crate) peers: StoredPeers,
-    pub(crate) lock: LockProbe,
+    pub(crate) restored: Restored,
+    /// Not in a default directory, because an experiment must not wait for the peers of the last.
+    pub(crate) peers: Option<StoredPeers>,
 }
 
 /// Observes this process's lock on the state directory, without holding it.
-#[derive(Clone)]
 pub(crate) struct LockProbe(Weak<Directory>);
 
 impl LockProbe {
+    fn of(folder: &Arc<Directory>) -> LockProbe {
+        LockProbe(Arc::downgrade(folder))
+    }
+
     pub(crate) fn is_locked(&self) -> bool {
         self.0.strong_count() > 0
     }
 }
 
 impl State {
-    pub(crate) fn open(path: &Path, config: &Config) -> Result<State, Failure> {
-        let state = Directory::lock(path).map(Arc::new).and_then(|folder| {
-            check_format(path)?;
-            Owner::of(config).claim(&folder)?;
-            folder.probe();
-            let lock = LockProbe(Arc::downgrade(&folder));
-            let peers = StoredPeers::load(Arc::clone(&folder))?;
-            let keys = Arc::new(StoredKeys::new(folder, config.keys.clone()));
-            Ok(State { restored: keys.load()?, keys, peers, lock })
-        });
-        state.map_err(|error| unusable(path, &error))
+    /// `None` if storing is turned off.
+    pub(crate) fn open(config: &Config) -> Result<Option<State>, Failure> {
+        let state = match &config.state_dir {
+            StateDir::Off => return Ok(None),
+            StateDir::Configured(path) => {
+                State::open_configured(path, config).map_err(|error| unusable(path, &error))
+            }
+            StateDir::Default(path) => {
+                let default = DefaultDirectory::new(path.clone(), Owner::of(config));
+                State::restore(Location::Default(default), None, config).map_err(Failure::failed)
+            }
+        };
+        state.map(Some)
     }
+
+    fn open_configured(path: &Path, config: &Config) -> io::Result<State> {
+        let folder = lock_for(&Owner::of(config), path)?;
+        folder.probe();
+        let peers = StoredPeers::load(Arc::clone(&folder))?;
+        State::restore(Location::Configured(folder), Some(peers), config)
+    }
+
+    fn restore(
+        location: Location,
+        peers: Option<StoredPeers>,
+        config: &Config,
+    ) -> io::Result<State> {
+        let keys = Arc::new(StoredKeys::new(location, config.keys.clone()));
+        Ok(State { restored: keys.restore()?, keys, peers })
+    }
+}
+
+/// Creates the directory if necessary, locks it, and makes it this node's.
+fn lock_for(owner: &Owner, path: &Path) -> io::Result<Arc<Directory>> {
+    let folder = Directory::lock(path)?;
+    check_format(path)?;
+    owner.claim(&folder)?;
+    Ok(Arc::new(folder))
 }
 
 /// Files of a newer agent are left alone, whoever owns them.
@@ -72,9 +102,20 @@ fn unusable(path: &Path, error: &io::Error) -> Failure {
     ))
 }
 
-/// Checks the configured folder without changing or locking it, and returns a warning if any.
+/// Checks the directory without changing or locking it, and returns a warning if any.
 pub(crate) fn check(config: &Config) -> Result<Option<String>, Failure> {
-    let Some(path) = &config.state_dir else { return Ok(None) };
+    match &config.state_dir {
+        StateDir::Off => Ok(None),
+        StateDir::Configured(path) => check_configured(path, config),
+        StateDir::Default(path) => {
+            let default = DefaultDirectory::new(path.clone(), Owner::of(config));
+            let reason = default.check().err().map(|error| default.explain(&error));
+            Ok(reason.map(|reason| format!("changes of keys will not survive a restart: {reason}")))
+        }
+    }
+}
+
+fn check_configured(path: &Path, config: &Config) -> Result<Option<String>, Failure> {
     let is_of_another_user =
         |found: std::fs::Metadata| ![0, rustix::process::geteuid().as_raw()].contains(&found.uid());
     match examine(path, &Owner::of(config)) {
@@ -115,7 +156,7 @@ fn examine(path: &Path, own: &Owner) -> io::Result<Content<Owner>> {
 
 /// Whether a file has keys or peers.
 fn is_content(name: &str) -> bool {
-    name == peers::FILE || keys::is_key_file(name)
+    name == peers::FILE || records::is_record(name)
 }
 
 /// Fails if a file that the start would read is unreadable, or has a newer format.

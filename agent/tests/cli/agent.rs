@@ -13,7 +13,7 @@ use chitchat_test_support::wait::{BLOCKING_LIMIT, finishes, holds_eventually};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{Ended, Running, chitchat, run};
+use crate::process::{Ended, Running, chitchat, new_state_home, run};
 
 pub(crate) const INTERVAL: Duration = Duration::from_millis(50);
 
@@ -36,6 +36,7 @@ pub(crate) fn command(folder: &Path, node: &str) -> Command {
     let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", node]);
     command.args(["--insecure", "--listen", &reserved_addr().to_string()]);
     command.arg("--admin-socket").arg(folder.join("admin.sock"));
+    command.env("XDG_STATE_HOME", new_state_home(folder));
     command.env("CHITCHAT_TRANSPORT", "udp");
     command.env("CHITCHAT_GOSSIP_INTERVAL", format!("{}ms", INTERVAL.as_millis()));
     command.env("CHITCHAT_PHI_THRESHOLD", TOLERANT_PHI.to_string());

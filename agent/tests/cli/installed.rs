@@ -17,7 +17,7 @@ const INSTALL: &str = r#"
     install -D "$deploy/systemd/chitchat.service" /etc/systemd/system/chitchat.service
     check_as_user() {
         setpriv --reuid 65534 --regid 65534 --clear-groups \
-            "$chitchat" agent --check --cluster c --transport udp --insecure "$@"
+            "$chitchat" agent --check --cluster c --transport udp --insecure --state-dir /dev/null "$@"
     }
 "#;
 

@@ -91,7 +91,7 @@ fn lines_in_the_journal_have_their_priority() {
         let mut command = command(folder.path(), "a");
         command.env("JOURNAL_STREAM", format!("{}:{}", about.dev(), about.ino())).stderr(file);
         // A warning, and then an error that ends the agent.
-        command.env("CHITCHAT_SEEDZ", "a").args(["--state-dir=/dev/null", "--log-format", format]);
+        command.env("CHITCHAT_SEEDZ", "a").args(["--state-dir=/dev/zero", "--log-format", format]);
         assert_eq!(Process::spawn(&mut command).expect("it starts").wait(), Some(1));
         let log = fs::read_to_string(&path).expect("the log");
         let priority = |text| {
@@ -100,14 +100,14 @@ fn lines_in_the_journal_have_their_priority() {
         };
         assert_eq!(priority("CHITCHAT_SEEDZ"), ["<4>"], "{log}");
         assert_eq!(priority("state directory"), ["<3>"], "{log}");
-        assert_eq!(priority("/dev/null: not a directory"), ["<3>"], "{log}");
+        assert_eq!(priority("/dev/zero: not a directory"), ["<3>"], "{log}");
     }
 }
 
 #[test]
 fn a_fatal_error_has_the_format_of_the_log_even_if_the_configuration_is_invalid() {
     for (settings, flag, code, cause) in [
-        ("log_format = 'json'\nstate_dir = '/dev/null'", "--log=off", 1, "state directory"),
+        ("log_format = 'json'\nstate_dir = '/dev/zero'", "--log=off", 1, "state directory"),
         ("log_format = 'json'", "--fanout=many", 2, "\"many\""),
         ("fanoutt = 1\nlog_format = 'json'", "--log=off", 2, "fanoutt"),
         ("node = a\nlog_format = 'json'", "--log=off", 2, "invalid TOML"),

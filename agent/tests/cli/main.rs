@@ -13,6 +13,7 @@ mod condition;
 mod config;
 #[cfg(target_os = "linux")]
 mod container;
+mod default_state;
 #[cfg(target_os = "linux")]
 mod descendants;
 mod doctor;

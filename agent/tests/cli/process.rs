@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 #[cfg(unix)]
 use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 pub(crate) use chitchat_test_support::process::Running;
@@ -21,8 +22,15 @@ pub(crate) fn chitchat(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Com
             command.env_remove(name);
         }
     }
+    command.env("XDG_STATE_HOME", new_state_home(env!("CARGO_TARGET_TMPDIR").as_ref()));
     command.args(args).stdin(Stdio::null());
     command
+}
+
+/// A value for `XDG_STATE_HOME`, so that an agent shares its keys neither with the user nor with
+/// other tests. It exists only once the agent has stored a key.
+pub(crate) fn new_state_home(parent: &Path) -> PathBuf {
+    parent.join(format!("state-{:x}", getrandom::u64().expect("a random number")))
 }
 
 /// The command without the privileges of root: as the user `nobody`, if the tests run as root.

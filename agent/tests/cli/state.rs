@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::agent::{Agent, command, detecting};
 use crate::config::Folder;
-use crate::process::run;
+use crate::process::{chitchat, run};
 
 pub(crate) fn start(state: &Path, args: &[&str]) -> Agent {
     Agent::start("a", &[&["--state-dir", state.to_str().expect("text")], args].concat())
@@ -182,6 +182,90 @@ fn of_a_stored_and_a_configured_value_the_later_change_wins() {
     fs::write(&file, reloaded.replace("edited = 'old'", "edited = 'new'")).expect("written");
     let expected = json!({"kept": "set", "edited": "new", "reloaded": "new", "added": "set"});
     assert_eq!(keys(&start(state, &args)), expected);
+}
+
+#[test]
+fn a_deletion_lasts_until_the_key_is_set_or_changes_in_the_configuration() {
+    let names = ["one", "batch", "stored", "delayed", "set", "leased", "edited", "reloaded"];
+    let config = names.map(|key| format!("keys.{key} = 'old'\n")).concat();
+    let folder = Folder::with(&config);
+    let (state, file) = (folder.0.path(), folder.file());
+    let args = ["--config", file.to_str().expect("text")];
+    let mut agent = start(state, &args);
+    for change in [
+        "delete one",
+        "set lease=1 --ttl 1h --delete batch",
+        "set stored new",
+        "delete stored",
+        "delete delayed --ttl 1h",
+        "delete set leased edited reloaded",
+        "set set new",
+        "set leased new --ttl 1h",
+    ] {
+        agent.run(&change.split(' ').collect::<Vec<_>>()).success();
+    }
+
+    for config in [config.replace("reloaded = 'old'", "reloaded = 'new'"), config.clone()] {
+        fs::write(&file, config).expect("written");
+        agent.process.signal("HUP");
+        agent.process.log_line("configuration reloaded");
+    }
+    drop(agent);
+
+    for value in ["new", "old"] {
+        let edited = config.replace("edited = 'old'", &format!("edited = '{value}'"));
+        fs::write(&file, edited).expect("written");
+        let expected = json!({"set": "new", "edited": value, "reloaded": "old"});
+        assert_eq!(keys(&start(state, &args)), expected);
+    }
+}
+
+#[test]
+fn a_configured_key_returns_after_a_time_to_live_or_a_hold() {
+    let folder = crate::short_folder();
+    let args = ["--key=leased=old", "--key=held=old"];
+    let agent = start(folder.path(), &args);
+    agent.run(&["set", "leased", "new", "--ttl=1h"]).success();
+    let mut hold = chitchat(["hold", "held", "new", "--", "true"]);
+    run(hold.env("CHITCHAT_ADMIN_SOCKET", agent.socket())).success();
+    drop(agent);
+
+    assert_eq!(keys(&start(folder.path(), &args)), json!({"leased": "old", "held": "old"}));
+}
+
+/// An agent that is rolled back reads the files with these names, and ignores all others.
+#[test]
+fn files_of_keys_are_as_in_the_sample_of_version_1_and_deletions_have_their_own() {
+    let folder = crate::short_folder();
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/state-v1");
+    let agent = start(folder.path(), &["--key=role=indexer", "--key=zone=a"]);
+
+    agent.run(&["set", "drain=yes", "role=searcher", "zone=b"]).success();
+    agent.run(&["delete", "zone"]).success();
+
+    let key_files = |folder: &Path| -> BTreeMap<_, _> {
+        let files = files(folder).into_iter();
+        let named = files.map(|file| (file.file_name().expect("a name").to_owned(), file));
+        named
+            .filter(|(name, _)| name.to_string_lossy().starts_with("key-"))
+            .map(|(name, file)| (name, fs::read_to_string(file).expect("text")))
+            .collect()
+    };
+    assert_eq!(key_files(folder.path()), key_files(&sample));
+}
+
+/// An agent that is rolled back does not remove a deletion when it stores the key.
+#[test]
+fn a_stored_value_wins_over_a_stored_deletion() {
+    let [deleted, set] = [(); 2].map(|()| crate::short_folder());
+    let args = ["--key=role=web"];
+    start(deleted.path(), &args).run(&["delete", "role"]).success();
+    start(set.path(), &args).run(&["set", "role", "db"]).success();
+    for file in files(set.path()) {
+        fs::copy(&file, deleted.path().join(file.file_name().expect("a name"))).expect("copied");
+    }
+
+    assert_eq!(keys(&start(deleted.path(), &args)), json!({"role": "db"}));
 }
 
 #[test]

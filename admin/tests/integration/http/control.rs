@@ -11,7 +11,7 @@ use axum::http::{Request, StatusCode};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{KeysChanged, Left, WriteResult};
-use chitchat_admin::{Access, Admin, KeyStore, control_router, router};
+use chitchat_admin::{Access, Admin, KeyStore, KeyWrite, Persistence, control_router, router};
 use serde_json::json;
 use tower::ServiceExt as _;
 
@@ -268,23 +268,30 @@ async fn several_keys_change_together_or_not_at_all() {
     assert_eq!(a.get("tier"), None);
 }
 
-/// Records single changes, but has no room for the key `full`.
+/// Records changes. It rejects the key `full`, and applies `volatile` without storing it.
 #[derive(Default)]
 struct Store(Mutex<Vec<String>>);
 
 impl KeyStore for Store {
     fn write(
         &self,
-        key: &str,
-        value: Option<&str>,
+        changes: &[(&str, KeyWrite<'_>)],
         apply: &mut dyn FnMut() -> bool,
-    ) -> io::Result<()> {
-        if key == "full" {
+    ) -> io::Result<Persistence> {
+        let has_key = |name| changes.iter().any(|(key, _)| *key == name);
+        if has_key("full") {
             return Err(io::Error::other("no room"));
         }
-        let mut changes = self.0.lock().expect("a lock");
-        changes.extend(apply().then(|| format!("{key}={}", value.unwrap_or("none"))));
-        Ok(())
+
+        let mut stored = self.0.lock().expect("a lock");
+        let is_applied = apply();
+        if has_key("volatile") {
+            return Ok(Persistence::NotStored("no disk".to_owned()));
+        }
+        if is_applied {
+            stored.extend(changes.iter().map(|(key, write)| format!("{key}: {write:?}")));
+        }
+        Ok(Persistence::Stored)
     }
 }
 
@@ -300,12 +307,16 @@ async fn a_key_changes_only_if_both_the_store_and_the_node_accept_it() {
         ("DELETE", "/v1/keys/role", "", StatusCode::OK),
         ("PUT", "/v1/keys/%00k", "a", StatusCode::BAD_REQUEST),
         ("PUT", "/v1/keys/full", "a", StatusCode::INSUFFICIENT_STORAGE),
-        ("POST", "/v1/keys", r#"{"delete": ["zone", "lease"]}"#, StatusCode::INSUFFICIENT_STORAGE),
+        ("POST", "/v1/keys", r#"{"delete": ["zone", "full"]}"#, StatusCode::INSUFFICIENT_STORAGE),
     ] {
         assert_eq!(ask(&app, method, uri, body).await.0, expected, "{method} {uri}");
     }
 
-    assert_eq!(*store.0.lock().expect("a lock"), ["zone=a", "lease=none", "role=none"]);
+    let (_, written) = ask(&app, "PUT", "/v1/keys/volatile", "a").await;
+    assert!(written.contains(r#""not_stored":"no disk""#), "{written}");
+
+    let stored = [r#"zone: Set("a")"#, "lease: Temporary", "role: Delete"];
+    assert_eq!(*store.0.lock().expect("a lock"), stored);
     let are_set = ["zone", "lease", "role", "full"].map(|key| a.get(key).is_some());
     assert_eq!(are_set, [true, true, false, false]);
 }

@@ -1,0 +1,50 @@
+//! The setting `state_dir`, and its default.
+
+use std::path::{Path, PathBuf};
+
+use chitchat::ChitchatConfig;
+
+use super::Values;
+
+/// The value that turns storing off. Unlike a word, it cannot be the name of a directory.
+const OFF: &str = "/dev/null";
+/// How many characters of each id the name of a default directory shows.
+const SHOWN_LEN: usize = 40;
+
+#[derive(Clone, Debug)]
+pub(crate) enum StateDir {
+    /// Has keys and peers. The agent does not start without it.
+    Configured(PathBuf),
+    /// Has only keys. `None` if the user has no home directory.
+    Default(Option<PathBuf>),
+    Off,
+}
+
+impl StateDir {
+    pub(super) fn new(values: &Values, node: &ChitchatConfig) -> StateDir {
+        let is_empty = values.given("state_dir").iter().any(|given| given.text.is_empty());
+        match values.path("state_dir") {
+            Some(path) if is_empty || path == Path::new(OFF) => StateDir::Off,
+            Some(path) => StateDir::Configured(path),
+            None => {
+                let parent = xdg::BaseDirectories::with_prefix("chitchat").get_state_home();
+                StateDir::Default(parent.map(|it| it.join(name(node.cluster_id(), node.node_id()))))
+            }
+        }
+    }
+}
+
+/// Names the default directory. Never change the result, or agents would lose their keys.
+///
+/// Ids can be any text, so the name shows only what is safe in a path. The hash makes it unique,
+/// also on file systems that ignore case.
+fn name(cluster_id: &str, node_id: &str) -> String {
+    let shown = |id: &str| -> String {
+        let is_safe = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
+        id.chars().take(SHOWN_LEN).map(|it| if is_safe(it) { it } else { '_' }).collect()
+    };
+    let ids = format!("{}:{cluster_id}{node_id}", cluster_id.len());
+    let hash = blake3::hash(ids.as_bytes()).to_hex();
+
+    format!("{}.{}.{}", shown(cluster_id), shown(node_id), &hash[..16])
+}
