@@ -24,11 +24,9 @@ use crate::config::paths::claim_socket_folder;
 use crate::config::{AdminConfig, Config};
 use crate::exit::Failure;
 
-/// Full control for the owner and the group, and no access for others.
-///
 /// The sticky bit keeps systemd-tmpfiles from deleting the socket by age. Its own check for sockets
 /// in use misses those that were renamed, or belong to another network namespace.
-const SOCKET_MODE: u32 = if cfg!(target_os = "linux") { 0o1660 } else { 0o660 };
+const STICKY: u32 = if cfg!(target_os = "linux") { 0o1000 } else { 0 };
 /// The system lowers this to its maximum. A client of a full Unix socket fails instead of retrying.
 const SOCKET_BACKLOG: u32 = 65_535;
 /// Connections that may wait to be accepted. Enough for all scrapers and probes at once.
@@ -205,9 +203,22 @@ fn no_socket(path: &Path, error: &io::Error) -> Failure {
         _ => "set another `socket` in [admin]",
     };
 
-    let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
-    let error = crate::ownership::explain(error, folder, rustix::fs::Access::WRITE_OK);
+    let error = crate::ownership::explain(error, folder_of(path), rustix::fs::Access::WRITE_OK);
     Failure::failed(format!("cannot create the socket {name}: {error}; {remedy}"))
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+}
+
+/// Full control for the owner, and for the group only if the directory is meant for a group.
+///
+/// Elsewhere, the socket gets the user's primary group, to which all users may belong.
+fn socket_mode(folder: &Path) -> io::Result<u32> {
+    let mode = folder.metadata()?.permissions().mode();
+    let is_setgid = mode & 0o2000 != 0;
+    let is_closed_to_others = mode & 0o001 == 0;
+    Ok(STICKY | if is_setgid || is_closed_to_others { 0o660 } else { 0o600 })
 }
 
 fn open_socket(path: &Path) -> io::Result<UnixListener> {
@@ -215,9 +226,8 @@ fn open_socket(path: &Path) -> io::Result<UnixListener> {
     if UnixStream::connect(path).is_ok() {
         return Err(ErrorKind::AddrInUse.into());
     }
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
-    }
+    fs::create_dir_all(folder_of(path))?;
+    let mode = socket_mode(folder_of(path))?;
 
     // Renaming atomically replaces a socket that a crashed agent left behind.
     let temporary = path.with_extension(format!("{}.new", std::process::id()));
@@ -225,7 +235,7 @@ fn open_socket(path: &Path) -> io::Result<UnixListener> {
     socket.bind(&temporary)?;
 
     // Nobody can connect before `listen`, whichever permissions the umask has left.
-    let listener = fs::set_permissions(&temporary, Permissions::from_mode(SOCKET_MODE))
+    let listener = fs::set_permissions(&temporary, Permissions::from_mode(mode))
         .and_then(|()| socket.listen(SOCKET_BACKLOG))
         .and_then(|listener| fs::rename(&temporary, path).map(|()| listener));
     if listener.is_err() {

@@ -303,7 +303,8 @@ pub(super) static BASIC: &[Setting] = &[
         value: "PATH",
         takes: Takes::One,
         default: "",
-        help: "Unix socket for commands; gives its owner and group full control",
+        help: "Unix socket for commands; gives its owner full control, and its group too if the \
+               directory is setgid or closed to others",
     },
     Setting {
         name: "admin.http",

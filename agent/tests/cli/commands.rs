@@ -385,10 +385,6 @@ fn a_wrong_command_line_is_one_line_that_says_what_to_do() {
     assert!(nothing.code == Some(2) && nothing.err.contains("Commands:"), "{nothing:?}");
 }
 
-fn mode(path: &Path) -> u32 {
-    std::fs::metadata(path).expect("it exists").permissions().mode() & 0o777
-}
-
 /// An agent that uses this socket.
 fn agent_at(socket: &Path) -> Command {
     let mut command = chitchat(["agent", "--json", "--cluster", "test", "--node", "b"]);
@@ -398,9 +394,8 @@ fn agent_at(socket: &Path) -> Command {
 }
 
 #[test]
-fn the_socket_is_for_its_owner_and_group_and_for_one_agent() {
+fn the_socket_is_for_one_agent() {
     let mut agent = Agent::start("a", &[]);
-    assert_eq!(mode(&agent.socket()), 0o660);
     let second = run(&mut agent_at(&agent.socket()));
     assert_eq!(second.code, Some(1), "{second:?}");
     assert!(second.err.contains("another agent uses"), "{second:?}");

@@ -32,6 +32,7 @@ mod installed;
 mod join;
 mod joining;
 mod keys;
+mod leaks;
 mod leave;
 mod log;
 mod memory_limit;
