@@ -31,8 +31,9 @@ pub(crate) use processes::children;
 #[cfg(unix)]
 pub(crate) use signals::{Received, Signals, is_ignored};
 pub(crate) use system::{
-    Command, admin_socket, demo_folder, demo_node_command, demo_node_log, raise_open_file_limit,
-    resume_when_orphaned, set_suspended, stop_signal, with_effective_variables,
+    Command, admin_socket, close_output_to_others, demo_folder, demo_node_command, demo_node_log,
+    raise_open_file_limit, resume_when_orphaned, set_suspended, stop_signal,
+    with_effective_variables,
 };
 #[cfg(unix)]
 pub(crate) use system::{output_closed, process_exit, unix_address};

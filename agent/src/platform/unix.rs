@@ -127,6 +127,21 @@ pub(crate) async fn output_closed() -> Option<()> {
     }
 }
 
+/// If standard output is a file that is open to all users, leaves it only to its owner.
+///
+/// The group goes too, because all users may share it. In a file that is already closed to others,
+/// the group's access is deliberate.
+pub(crate) fn close_output_to_others() -> io::Result<()> {
+    let output = fs::File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let found = output.metadata()?;
+    let mode = found.permissions().mode();
+
+    if found.is_file() && mode & 0o007 != 0 {
+        output.set_permissions(Permissions::from_mode(mode & 0o700))?;
+    }
+    Ok(())
+}
+
 /// Parses a path, or `@name` for Linux's abstract namespace, as in `sd_notify(3)`.
 pub(crate) fn unix_address(text: &OsStr) -> io::Result<UnixAddr> {
     #[cfg(target_os = "linux")]

@@ -96,6 +96,11 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
+/// A file inherits its access rules from its directory.
+pub(crate) fn close_output_to_others() -> io::Result<()> {
+    Ok(())
+}
+
 /// Windows has no such limit for sockets.
 pub(crate) fn raise_open_file_limit(_wanted: u64) {}
 
