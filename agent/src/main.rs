@@ -100,7 +100,7 @@ fn main() -> ExitCode {
     let ended = match parse() {
         Ok(cli) => run(cli.command),
         Err(error) if is_help(&error) => error.exit(),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(arguments::without_pasted_key(error).into()),
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,

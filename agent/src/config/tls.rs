@@ -6,6 +6,7 @@ use chitchat::tls::{TlsConfig, TlsConfigBuilder, TlsError};
 use rustix::fs::Access;
 
 use super::{ConfigError, Origin, Values, boolean, text};
+use crate::arguments::looks_like_key;
 use crate::ownership;
 
 /// Has the secrets themselves. It is not in the table of settings, whose values are printed and
@@ -30,10 +31,13 @@ impl TlsFiles {
     pub(super) fn new(values: &Values, transport: &'static str) -> Result<TlsFiles, ConfigError> {
         let crl_required = values.single("tls.crl_required", boolean)? == Some(true);
         let san_template = values.single("tls.san_template", text)?.unwrap_or_default();
+        for name in CERTIFICATE_FILES {
+            values.reject_hidden(name)?;
+        }
         let mut builder = TlsConfig::builder().crl_files(values.paths("tls.crls"));
 
         let secret = effective_secret_variable(values)?;
-        let secret_file = if secret.is_none() { values.private_path("secret_file")? } else { None };
+        let secret_file = if secret.is_none() { values.secret_file()? } else { None };
         if let Some(secret) = &secret {
             builder = builder.secret(secret);
         } else if let Some(file) = &secret_file {
@@ -41,7 +45,7 @@ impl TlsFiles {
         }
 
         let cert = values.path("tls.cert");
-        let key = values.private_path("tls.key")?;
+        let key = values.path("tls.key");
         let has_secret = secret.is_some() || secret_file.is_some();
         let has_own_files = cert.is_some() || key.is_some();
         if !has_secret && !has_own_files && values.path("tls.ca").is_none() {
@@ -127,18 +131,19 @@ fn effective_secret_variable(values: &Values) -> Result<Option<String>, ConfigEr
 /// Takes the place of a secret that was given as a path.
 const HIDDEN: &str = "(hidden)";
 
+/// The settings that name PEM files. Any of them may be given a private key by mistake.
+const CERTIFICATE_FILES: [&str; 4] = ["tls.ca", "tls.cert", "tls.key", "tls.crls"];
+
 /// Removes a secret or a private key that was given instead of the path of its file, before
 /// anything can print it.
 pub(super) fn hide_misplaced(values: &mut Values) {
-    for name in ["secret_file", "tls.key"] {
-        let is_missing = values.path(name).is_some_and(|path| !path.exists());
-        if !is_missing {
-            continue;
-        }
+    for name in CERTIFICATE_FILES.into_iter().chain(["secret_file"]) {
+        let paths = values.paths(name);
+        let may_be_secret = ["secret_file", "tls.key"].contains(&name);
 
-        for given in values.settings.get_mut(name).into_iter().flatten() {
-            let is_secret = || TlsConfig::from_secret(&given.text).is_ok();
-            if given.text.contains("PRIVATE KEY") || given.text.contains('\n') || is_secret() {
+        for (given, path) in values.settings.get_mut(name).into_iter().flatten().zip(paths) {
+            let is_secret = || may_be_secret && TlsConfig::from_secret(&given.text).is_ok();
+            if !path.exists() && (looks_like_key(&given.text) || is_secret()) {
                 given.text = HIDDEN.to_owned();
             }
         }
@@ -146,14 +151,19 @@ pub(super) fn hide_misplaced(values: &mut Values) {
 }
 
 impl Values {
-    /// The path of a file with a secret or a private key.
-    fn private_path(&self, name: &'static str) -> Result<Option<PathBuf>, ConfigError> {
+    fn secret_file(&self) -> Result<Option<PathBuf>, ConfigError> {
+        self.reject_hidden("secret_file")?;
+        Ok(self.path("secret_file"))
+    }
+
+    /// Fails if [`hide_misplaced`] has removed a value of this setting.
+    fn reject_hidden(&self, name: &str) -> Result<(), ConfigError> {
         let Some(given) = self.given(name).iter().find(|given| given.text == HIDDEN) else {
-            return Ok(self.path(name));
+            return Ok(());
         };
         let reason = format!(
-            "`{name}` looks like a secret instead of a path; save it in a file, and specify that \
-             file's path"
+            "`{name}` looks like a secret or the content of a file instead of a path; save it in a \
+             file, and specify that file's path"
         );
         Err(ConfigError::BadValue { origin: given.origin.clone(), reason })
     }

@@ -5,8 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
 use crate::agent::{Agent, command};
-use crate::process::run;
+use crate::config::Folder;
+use crate::process::{Ended, chitchat, run};
 
 fn mode(path: &Path) -> u32 {
     path.metadata().expect("it exists").permissions().mode() & 0o777
@@ -47,5 +51,53 @@ fn a_secret_closes_its_file_to_others_and_leaves_a_closed_one_to_its_group() {
 
         assert_eq!(mode(&file), after, "it was {before:o}");
         assert_eq!(fs::read_to_string(&file).expect("text").trim().len(), 44);
+    }
+}
+
+/// A private key in the forms in which people keep it in a variable.
+fn pasted_keys() -> Vec<String> {
+    let pem = include_str!("../stored/0.1.15/config/a/key.pem").trim();
+    let body: Vec<_> = pem.lines().filter(|line| !line.starts_with('-')).collect();
+    let der = BASE64_STANDARD.decode(body.concat()).expect("base64");
+    vec![
+        pem.to_owned(),
+        pem.replace('\n', "\\n"),
+        BASE64_STANDARD.encode(pem),
+        body.concat(),
+        body.join("\n"),
+        body.join(" "),
+        format!("base64:{}", BASE64_STANDARD.encode(pem)),
+        der.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(),
+    ]
+}
+
+#[test]
+fn no_error_repeats_a_key_that_is_given_instead_of_a_path() {
+    let folder = Folder::with("cluster = 'c'\ntls = { ca = 'c', cert = 'c', key = 'k' }");
+
+    for key in pasted_keys() {
+        let joined = |flag: &str| vec![format!("{flag}={key}")];
+        let flags = ["--tls-key", "--secret-file", "--tls-cert", "--tls-ca", "--tls-crls"];
+        let separate = vec!["--tls-key".to_owned(), key.clone()];
+        let stray = vec!["--tls-key=".to_owned(), key.clone()];
+
+        for args in flags.map(joined).into_iter().chain([separate, stray]) {
+            let ended = run(folder.check().args(&args));
+
+            let Ended { code, out, err } = &ended;
+            let middle = &key[key.len() / 2..][..16];
+            assert!(!out.contains(middle) && !err.contains(middle), "{args:?}: {ended:?}");
+            assert!(*code == Some(2) && err.contains("looks like a secret"), "{args:?}: {ended:?}");
+        }
+    }
+}
+
+#[test]
+fn the_error_for_a_missing_file_names_even_a_long_path() {
+    let deep = "/missing/production/cluster1/secrets/chitchat/node1/current/shared/secret";
+    for path in [deep, &deep[1..], &format!("Mounts{deep}.txt")] {
+        let args = ["agent", "--check", "--config=/dev/null", "--cluster=c", "--secret-file", path];
+
+        assert!(run(&mut chitchat(args)).failure(1).contains(path));
     }
 }
