@@ -53,6 +53,7 @@ mod state;
 mod state_faults;
 mod stored;
 mod terminal;
+mod unit;
 mod unsigned;
 mod value_limit;
 
