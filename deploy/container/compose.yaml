@@ -19,8 +19,9 @@ x-agent: &agent
     CHITCHAT_ADMIN_HTTP_HOSTS: node-1,node-2,node-3
     # The live page hides all other keys.
     CHITCHAT_ADMIN_SHOW: role
-  # `always` and `unless-stopped` would also restart a node after `chitchat leave`.
-  restart: on-failure
+  # Not `on-failure`, which does not start the agents after a reboot. This also restarts a node after `chitchat leave`,
+  # so use `docker compose stop`, which makes it leave too.
+  restart: unless-stopped
   # A leave takes up to 15 s. Without this setting, podman 4.3 kills the agent immediately.
   stop_grace_period: 20s
   cap_drop: [ALL]
