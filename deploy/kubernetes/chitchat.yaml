@@ -63,7 +63,7 @@ spec:
             - { name: CHITCHAT_ADMIN_HTTP, value: "[::]:7281" }
             # The names of the Service and its pods.
             - { name: CHITCHAT_ADMIN_HTTP_HOSTS, value: "chitchat,*.chitchat,*.svc,*.svc.cluster.local" }
-            # Keys that were set outlive a crash of the container, and end with the pod.
+            # Keys that were set, and recent peers, outlive the pod.
             - { name: CHITCHAT_STATE_DIR, value: /var/lib/chitchat }
             # Each pod holds the state of all nodes. Keep replicas times this below half its memory limit.
             - { name: CHITCHAT_LIMITS_MAX_BYTES_PER_NODE, value: 32MiB }
@@ -89,10 +89,14 @@ spec:
             - { name: run, mountPath: /run/chitchat }
             - { name: state, mountPath: /var/lib/chitchat }
       volumes:
-        - name: state
-          emptyDir: {}
         - name: run
           emptyDir: {}
         - name: secret
           # 288 is the mode 0440.
           secret: { secretName: chitchat, defaultMode: 288 }
+  volumeClaimTemplates:
+    - metadata: { name: state }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 1Gi }
