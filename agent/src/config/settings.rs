@@ -62,9 +62,7 @@ const TUNING: &[(&str, &str, &str)] = &[
     (
         "push_bytes_per_second",
         "SIZE",
-        "Bandwidth budget for pushes. 4MiB declares a fast network, which costs memory for up to \
-         31 connections; whenever a link is slower than declared, writes then take several times \
-         as long, and can cause false positives",
+        "Bandwidth budget for pushes; 4MiB declares a fast network (see docs/operating.md)",
     ),
     ("marked_for_deletion_grace_period", "TIME", "How long tombstones are kept"),
     ("seeds_interval", "TIME", "Time between DNS lookups of the seeds"),
