@@ -44,7 +44,7 @@ def start(subject: str, index: int, secret: str, log: Path) -> Agent:
             f"--listen {address} --seeds {seed} --admin-socket n{index}.sock"
         )
 
-    environment = os.environ | {"CHITCHAT_SECRET": secret}
+    environment = os.environ | {"CHITCHAT_SECRET": secret, "XDG_STATE_HOME": str(log.parent)}
     with log.open("wb") as output:
         command = [program, "agent", *flags.split()]
         return subprocess.Popen(

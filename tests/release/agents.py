@@ -52,13 +52,18 @@ class Cluster:
     agents: dict[str, Agent] = field(default_factory=dict)
     processes: list[subprocess.Popen[str]] = field(default_factory=list)
 
+    @property
+    def environment(self) -> dict[str, str]:
+        """Keeps the agents' default state directories out of the user's home."""
+        return ENVIRONMENT | {"XDG_STATE_HOME": str(self.folder)}
+
     def run(self, binary: Path, *args: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Runs a command, which may fail."""
         return subprocess.run(
             [binary, *args],
             input=stdin,
             cwd=self.folder,
-            env=ENVIRONMENT,
+            env=self.environment,
             capture_output=True,
             text=True,
             timeout=PATIENCE,
@@ -80,7 +85,7 @@ class Cluster:
             process = subprocess.Popen(
                 [binary, *args],
                 cwd=self.folder,
-                env=ENVIRONMENT,
+                env=self.environment,
                 stdout=subprocess.PIPE if pipe else log,
                 stderr=log,
                 text=True,
