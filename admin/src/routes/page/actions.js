@@ -36,7 +36,9 @@ async function act(method, path) {
 export function actionButton(id, action) {
   const button = make('button', '', action.label);
   button.title = action.title;
-  button.onclick = async () => {
+  button.onclick = async event => {
+    // The second half of a double click would undo the action.
+    if (event.detail > 1) return;
     button.disabled = true;
     await act('POST', `/${encodeURIComponent(id)}/${encodeURIComponent(action.action)}`).catch(
       error => {

@@ -1,12 +1,21 @@
 // What the server has reported. Other modules only read it.
 
-/** @import { Health, Member, Problem, Status, TimelineEntry, Traffic, Transfer } from './api.js' */
+/** @import { Health, Member, Problem, TimelineEntry, Traffic, Transfer } from './api.js' */
 import { getJson, messageOf } from './api.js';
 
-/** @typedef {Status | 'silent'} State */
+/** @typedef {'alive' | 'silent' | 'dead' | 'left' | 'duplicate'} State */
+
+/**
+ * @typedef {object} Derived
+ * @property {Map<string, string>} keys not an object, in which names like `__proto__` are special
+ * @property {boolean} hasHiddenKeys
+ * @property {number} [lastHeartbeatAt] on the browser's clock, if `since` is of no use
+ */
+
+/** @typedef {Omit<Member, 'keys'> & Derived} ClusterNode */
 
 /** In the timeline. */
-export const MAX_EVENTS = 200;
+const MAX_EVENTS = 200;
 /** Of these, so that a node that restarts all the time does not displace others. */
 const MAX_OF_NODE = 30;
 /** The share of the tolerated silence after which a node is shown as silent. */
@@ -15,12 +24,12 @@ const NEARLY_DEAD = 0.7;
 export let cluster = '';
 export let self = '';
 export let connected = false;
-/** @type {Map<string, Member>} */
+/** @type {Map<string, ClusterNode>} */
 export let nodes = new Map();
-/** @type {Map<string, Member>} An incomplete snapshot. */
+/** @type {Map<string, ClusterNode>} An incomplete snapshot. */
 let incoming = new Map();
-/** @type {Record<string, Health>} Nodes that are silent for more than half of what is tolerated. */
-export let silent = {};
+/** @type {Map<string, Health>} Nodes that are silent for more than half of what is tolerated. */
+export let silent = new Map();
 /** @type {TimelineEntry[]} Newest first. */
 export let timeline = [];
 /** When the server began to record events. */
@@ -42,43 +51,43 @@ export let heard = Date.now();
 /** Of the server's clock. */
 let clockOffset = 0;
 
-export const now = () => Date.now() + clockOffset;
+/** Stands still without a connection, because nothing is known about the time since. */
+export const now = () => (connected ? Date.now() : heard) + clockOffset;
+
+/**
+ * When a node has entered its state, on the server's clock.
+ * @param {ClusterNode} node
+ */
+export const stateSince = ({ since, lastHeartbeatAt }) =>
+  lastHeartbeatAt === undefined ? Date.parse(since) : lastHeartbeatAt + clockOffset;
 
 /** @param {Health} health */
 export const fraction = health => health.silence_ms / Math.max(1, health.tolerated_silence_ms);
 
 /**
- * @param {Member} node
+ * @param {ClusterNode} node
  * @returns {State}
  */
-export function stateOf(node) {
-  const health = silent[node.node_id];
-  return node.status === 'alive' && health && fraction(health) > NEARLY_DEAD
-    ? 'silent'
-    : node.status;
+export function stateOf({ node_id, status, reason }) {
+  if (status === 'scheduled_for_deletion') return reason === 'left gracefully' ? 'left' : 'dead';
+  const health = silent.get(node_id);
+  return status === 'alive' && health && fraction(health) > NEARLY_DEAD ? 'silent' : status;
 }
 
 /** Most urgent first. */
-export const RANKS = {
-  duplicate: 0,
-  dead: 0,
-  silent: 1,
-  alive: 2,
-  left: 3,
-  scheduled_for_deletion: 4,
-};
+export const RANKS = { duplicate: 0, dead: 0, silent: 1, alive: 2, left: 3 };
 export const names = new Intl.Collator(undefined, { numeric: true });
 
 /**
- * @param {Member} a
- * @param {Member} b
+ * @param {ClusterNode} a
+ * @param {ClusterNode} b
  */
 export function compare(a, b) {
   const rank = RANKS[stateOf(a)] - RANKS[stateOf(b)];
   if (rank) return rank;
   // Latest failures first.
-  if (a.status === 'dead' && a.since !== b.since) return a.since < b.since ? 1 : -1;
-  return names.compare(a.node_id, b.node_id);
+  const recency = stateOf(a) === 'dead' ? stateSince(b) - stateSince(a) : 0;
+  return recency || names.compare(a.node_id, b.node_id);
 }
 
 /** @type {Record<string, (event: any) => void>} By the type of the event. */
@@ -89,17 +98,19 @@ const UPDATES = {
     self = event.self_node_id;
   },
   node(node) {
-    incoming.set(node.node_id, node);
+    incoming.set(node.node_id, toNode(node));
   },
   snapshot_end() {
     nodes = incoming;
     connected = true;
   },
   joined(node) {
-    nodes.set(node.node_id, node);
+    nodes.set(node.node_id, toNode(node));
   },
   status({ node_id, status, since, reason }) {
-    Object.assign(nodes.get(node_id) ?? {}, { status, since, reason });
+    // A node that is scheduled for deletion has been dead, or has left, since the earlier time.
+    const time = status === 'scheduled_for_deletion' ? {} : { since, lastHeartbeatAt: undefined };
+    Object.assign(nodes.get(node_id) ?? {}, { status, reason }, time);
   },
   addresses({ node_id, addrs }) {
     Object.assign(nodes.get(node_id) ?? {}, { addrs });
@@ -111,20 +122,19 @@ const UPDATES = {
     nodes.delete(node_id);
   },
   key_set({ node_id, key, value }) {
-    const node = nodes.get(node_id);
-    if (node) node.keys[key] = value;
+    nodes.get(node_id)?.keys.set(key, value);
   },
   key_deleted({ node_id, key }) {
-    delete nodes.get(node_id)?.keys[key];
+    nodes.get(node_id)?.keys.delete(key);
   },
   history(event) {
-    timeline = event.timeline.reverse();
+    timeline = event.timeline.reverse().sort(newestFirst).slice(0, MAX_EVENTS);
     watching = Date.parse(event.since);
     traffic = event.traffic;
   },
   timeline: addToTimeline,
   vitals(event) {
-    silent = event.silent;
+    silent = new Map(Object.entries(event.silent));
     clockOffset = Date.parse(event.traffic.at) - Date.now();
     rejected = event.traffic.rejected;
     transfers = event.traffic.transfers ?? [];
@@ -137,6 +147,18 @@ const UPDATES = {
   },
 };
 
+/**
+ * @param {Member} member
+ * @returns {ClusterNode}
+ */
+function toNode(member) {
+  const { status, health, key_count } = member;
+  const keys = new Map(Object.entries(member.keys));
+  const isScheduled = status === 'scheduled_for_deletion';
+  const lastHeartbeatAt = isScheduled && health ? Date.now() - health.silence_ms : undefined;
+  return { ...member, keys, hasHiddenKeys: key_count > keys.size, lastHeartbeatAt };
+}
+
 /** @param {{ type: string }} event */
 export function update(event) {
   heard = Date.now();
@@ -147,12 +169,18 @@ export function markDisconnected() {
   connected = false;
 }
 
+/**
+ * A failure can be discovered long after it has happened.
+ * @param {TimelineEntry} a
+ * @param {TimelineEntry} b
+ */
+const newestFirst = (a, b) => Date.parse(b.at) - Date.parse(a.at);
+
 /** @param {TimelineEntry} entry */
 export function addToTimeline(entry) {
   const same = timeline.filter(other => other.node_id === entry.node_id);
   if (same.length >= MAX_OF_NODE) timeline = timeline.filter(other => other !== same.at(-1));
-  timeline.unshift(entry);
-  timeline.length = Math.min(timeline.length, MAX_EVENTS);
+  timeline = [entry, ...timeline].sort(newestFirst).slice(0, MAX_EVENTS);
 }
 
 /** Polled, because the stream does not report connections. */

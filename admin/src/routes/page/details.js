@@ -1,18 +1,21 @@
 // The panel with the details of one node.
 
-/** @import { Member } from './api.js' */
+/** @import { Certificate, Health, Member } from './api.js' */
+/** @import { ClusterNode } from './cluster.js' */
 import { getJson, messageOf, STALLED_AFTER } from './api.js';
 import { connected, nodes, stateOf, timeline, watching } from './cluster.js';
-import { byId, describe, make, paint, text } from './dom.js';
-import { list, select } from './list.js';
+import { byId, describe, keyed, make, paint, text } from './dom.js';
+import { matchingKeys } from './filter.js';
+import { select } from './list.js';
 import {
   amount,
   clock,
   expires,
   expiry,
+  inSeconds,
   plural,
+  shorten,
   statusAndReason,
-  statusText,
   transferText,
 } from './words.js';
 
@@ -20,166 +23,143 @@ import {
 const LARGE_VALUE = 120;
 /** The same for lines. */
 const MAX_VALUE_LINES = 3;
+/** Characters that a collapsed value shows. */
+const VALUE_START = 12;
+/** Of the keys that match the filter, and of the node's events. */
+const MAX_LISTED = 20;
 
-const panel = /** @type {HTMLDialogElement} */ (byId('details'));
-/** @type {{ id: string, node?: Member, error?: string, expanded: Set<string> } | null} */
-export let opened = null;
+export const panel = /** @type {HTMLDialogElement} */ (byId('details'));
+/** @type {{ id: string, member?: Member, error?: string, isLoading?: boolean } | null} */
+let opened = null;
 
 /** @param {string} id */
 export function link(id) {
-  const button = make('button', '', id);
+  const button = keyed(id, make('button', '', id));
   button.onclick = () => openDetails(id);
   return button;
 }
 
 /** @param {string} id */
-export async function openDetails(id) {
-  opened = { id, node: nodes.get(id), expanded: new Set() };
-  byId('details-body').replaceChildren();
+export function openDetails(id) {
+  opened = { id };
+  for (const section of panel.querySelectorAll('dl')) section.replaceChildren();
   select(id);
+  panel.showModal();
   details();
-  if (!panel.open) panel.showModal();
-  await refresh();
+  panel.scrollTop = 0;
+  refreshDetails();
 }
 
 /** Fetched separately, because the stream contains the health of silent nodes only. */
-export async function refresh() {
+export async function refreshDetails() {
   const requested = opened;
-  if (!requested) return;
+  if (!panel.open || !requested || requested.isLoading || !nodes.has(requested.id)) return;
+
+  requested.isLoading = true;
   try {
-    requested.node = await getJson(`/v1/nodes/${encodeURIComponent(requested.id)}`, STALLED_AFTER);
+    const path = `/v1/nodes/${encodeURIComponent(requested.id)}?wait=false`;
+    requested.member = await getJson(path, STALLED_AFTER);
     requested.error = '';
   } catch (error) {
     requested.error = messageOf(error);
   }
-  if (opened === requested) paint(details);
+  requested.isLoading = false;
+  paint(details);
+}
+
+export function details() {
+  if (!panel.open || !opened) return;
+  const { id } = opened;
+  const node = nodes.get(id);
+  text(byId('details-name'), id);
+  byId('details-mark').className = `mark ${node ? stateOf(node) : 'left'}`;
+  text(byId('details-state'), node ? statusAndReason(node) : 'removed');
+  const error = connected ? node && opened.error : 'no connection';
+  text(byId('details-error'), error ? `These details may be outdated (${error}).` : '');
+
+  const matching = node ? matchingKeys(node) : [];
+  const share = matching.length > MAX_LISTED ? ` (${MAX_LISTED} of ${matching.length})` : '';
+  byId('matching-heading').hidden = !matching.length;
+  text(byId('matching-heading'), `Keys that match the filter${share}`);
+  describe(byId('matching'), matching.slice(0, MAX_LISTED), renderValue);
+
+  const events = timeline.filter(entry => entry.node_id === id).slice(0, MAX_LISTED);
+  const lines = events.map(entry => [clock(entry.at), entry.text]);
+  describe(byId('own-events'), lines.length ? lines : [['nothing', `since ${clock(watching)}`]]);
+
+  const member = opened.member ?? node;
+  byId('keys-heading').hidden = !member;
+  if (!member) return;
+  describe(byId('about'), facts(member));
+  describe(byId('own-keys'), keyLines(member), renderValue);
+}
+
+/** @param {Omit<Member, 'keys'>} member */
+function facts({ addrs, transport, generation_id, health, transfer, max_version, certificate }) {
+  const protocol =
+    transport === 'tcp-tls' ? 'TLS over TCP, because QUIC does not reach it' : 'QUIC';
+  const lines = [['Addresses', addrs.join('\n') || 'none']];
+  if (transport) lines.push(['Transport', protocol]);
+  lines.push(['Generation', String(generation_id)]);
+  if (health) lines.push(...healthFacts(health));
+  if (transfer) lines.push(['Transfer', transferText(transfer)]);
+  lines.push(['State version', String(max_version)]);
+  if (certificate) lines.push(...certificateFacts(certificate));
+  return lines;
+}
+
+/** @param {Health} health */
+function healthFacts(health) {
+  const { phi, round_trip_ms, bytes_sent, bytes_received } = health;
+  const silence = `${inSeconds(health.silence_ms)} s`;
+  const tolerated = `${inSeconds(health.tolerated_silence_ms)} s`;
+  return [
+    ['Last heartbeat', `${silence} ago; a silent node is dead after ${tolerated}`],
+    ['Suspicion (phi)', phi.toFixed(1)],
+    ...(round_trip_ms === undefined ? [] : [['Round trip', `${round_trip_ms} ms`]]),
+    ['Traffic', `${amount(bytes_sent)} sent to it, ${amount(bytes_received)} received`],
+  ];
+}
+
+/** @param {Certificate} certificate */
+function certificateFacts(certificate) {
+  const date = new Date(certificate.not_after).toLocaleString();
+  const cas = Object.entries(certificate.trusted_cas);
+  return [
+    ['Certificate', expiry(certificate) + (expires(certificate) ? `, on ${date}` : '')],
+    ['Trusted CAs', cas.map(([fingerprint, subject]) => `${subject} (${fingerprint})`).join('\n')],
+  ];
+}
+
+/** @param {Member | ClusterNode} member */
+function keyLines({ keys, key_count }) {
+  const lines = keys instanceof Map ? [...keys] : Object.entries(keys);
+  const hidden = key_count - lines.length;
+  const advice = 'not shown here; add them to `show` in the settings of the server';
+  if (hidden > 0) lines.push([plural(hidden, 'key'), advice]);
+  return lines.length ? lines : [['none', '']];
 }
 
 /**
  * Collapses a large value, so that the keys after it stay in sight.
- * @param {string} key
  * @param {string} value
  */
-function renderValue(key, value) {
-  if (value.length <= LARGE_VALUE && value.split('\n').length <= MAX_VALUE_LINES)
-    return make('dd', '', value);
-  const start = [...value.slice(0, LARGE_VALUE)].slice(0, 12).join('');
-  const fold = make('details');
-  fold.append(
-    make('summary', '', `${start}… (${amount(new TextEncoder().encode(value).length)})`),
-    value,
-  );
-  // The list is rebuilt whenever a key changes.
-  const expanded = opened?.expanded ?? new Set();
-  fold.open = expanded.has(key);
-  fold.ontoggle = () => {
-    if (fold.open) expanded.add(key);
-    else expanded.delete(key);
-  };
-  const description = make('dd');
-  description.append(fold);
-  return description;
-}
+function renderValue(value) {
+  const isSmall = value.length <= LARGE_VALUE && value.split('\n').length <= MAX_VALUE_LINES;
+  if (isSmall) return value;
 
-export function details() {
-  if (!opened) return;
-  const { id, node } = opened;
-  text(byId('details-name'), id);
-  const live = nodes.get(id);
-  const state = live ? stateOf(live) : 'left';
-  byId('details-mark').className = `mark ${state}`;
-  const words = live
-    ? live.status === 'alive'
-      ? statusText('alive', live.since)
-      : statusAndReason(live)
-    : 'removed';
-  text(byId('details-state'), words);
-  const error = connected ? live && opened.error : 'no connection';
-  text(byId('details-error'), error ? `These details may be outdated (${error}).` : '');
-  const body = byId('details-body');
-  if (!body.children.length) {
-    body.append(
-      make('dl'),
-      make('h2', '', 'Keys'),
-      make('dl'),
-      make('h2', '', 'Events'),
-      make('dl'),
-    );
-  }
-  const [about, keys, events] = body.querySelectorAll('dl');
-  if (!node) return;
-  const health = node.health;
-  /** @param {number} milliseconds */
-  const seconds = milliseconds => `${(milliseconds / 1000).toFixed(1)} s`;
-  describe(about, [
-    ['Addresses', node.addrs.join('\n') || 'none'],
-    ...(node.transport
-      ? [
-          [
-            'Transport',
-            node.transport === 'tcp-tls' ? 'TLS over TCP, because QUIC does not reach it' : 'QUIC',
-          ],
-        ]
-      : []),
-    ['Generation', String(node.generation_id)],
-    ...(health
-      ? [
-          [
-            'Last heartbeat',
-            `${seconds(health.silence_ms)} ago; a silent node is dead after ${seconds(health.tolerated_silence_ms)}`,
-          ],
-          ['Suspicion (phi)', health.phi.toFixed(1)],
-          ...(health.round_trip_ms === undefined
-            ? []
-            : [['Round trip', `${health.round_trip_ms} ms`]]),
-          [
-            'Traffic',
-            `${amount(health.bytes_sent)} sent to it, ${amount(health.bytes_received)} received`,
-          ],
-        ]
-      : []),
-    ...(node.transfer ? [['Transfer', transferText(node.transfer)]] : []),
-    ['State version', String(node.max_version)],
-    ...(node.certificate
-      ? [
-          [
-            'Certificate',
-            expiry(node.certificate) +
-              (expires(node.certificate)
-                ? `, on ${new Date(node.certificate.not_after).toLocaleString()}`
-                : ''),
-          ],
-          [
-            'Trusted CAs',
-            Object.entries(node.certificate.trusted_cas)
-              .map(([fingerprint, subject]) => `${subject} (${fingerprint})`)
-              .join('\n'),
-          ],
-        ]
-      : []),
-  ]);
-  const shown = Object.entries(node.keys),
-    hidden = node.key_count - shown.length;
-  if (hidden > 0)
-    shown.push([
-      plural(hidden, 'key'),
-      'not shown here; add them to `show` in the settings of the server',
-    ]);
-  describe(keys, shown.length ? shown : [['none', '']], renderValue);
-  const own = timeline.filter(entry => entry.node_id === id).slice(0, 20);
-  describe(
-    events,
-    own.length
-      ? own.map(entry => [clock(entry.at), entry.text])
-      : [['nothing', `since ${clock(watching)}`]],
+  const size = amount(new TextEncoder().encode(value).length);
+  return make(
+    'details',
+    '',
+    make('summary', '', `${shorten(value, VALUE_START)} (${size})`),
+    value,
   );
 }
 
 byId('close').onclick = () => panel.close();
-panel.onclick = event => {
-  if (event.target === panel) panel.close();
-};
-panel.onclose = () => {
-  opened = null;
-  list.focus();
+// Not a click, which also occurs when a selection is dragged out of the panel.
+panel.onpointerdown = ({ clientX }) => {
+  const isBeside = clientX < panel.getBoundingClientRect().left;
+  panel.onclick = isBeside ? () => panel.close() : null;
 };

@@ -15,30 +15,90 @@ export function text(element, value) {
   if (element.textContent !== value) element.textContent = value;
 }
 
+/** @typedef {Element | Text | string} Content */
+
 /**
  * @template {keyof HTMLElementTagNameMap} Tag
  * @param {Tag} tag
+ * @param {Content[]} content
  */
-export function make(tag, classes = '', content = '') {
+export function make(tag, classes = '', ...content) {
   const element = document.createElement(tag);
-  if (classes) element.className = classes;
-  if (content) element.textContent = content;
+  element.className = classes;
+  element.append(...content);
   return element;
 }
 
 /**
- * Fills a list of terms and descriptions if they have changed.
+ * Lets `patch` recognize an element among its siblings, even if its position changes.
+ * @template {HTMLElement} T
+ * @param {string} key
+ * @param {T} element
+ */
+export function keyed(key, element) {
+  element.dataset.key = key;
+  return element;
+}
+
+/**
+ * Gives an element these children, but keeps those that it already has, and only updates them. So
+ * the selection and the focus stay, and so do event handlers and expanded values.
+ * @param {Element} parent
+ * @param {ChildNode[]} children
+ */
+export function patch(parent, children) {
+  const existing = byIdentity([...parent.childNodes]);
+  const wanted = byIdentity(children);
+  for (const [identity, child] of existing) {
+    if (!wanted.has(identity)) child.remove();
+  }
+
+  let next = parent.firstChild;
+  for (const [identity, model] of wanted) {
+    const child = existing.get(identity) ?? model;
+    if (!child.isEqualNode(model)) imitate(child, model);
+    if (child === next) next = child.nextSibling;
+    else parent.insertBefore(child, next);
+  }
+}
+
+/** @param {ChildNode[]} children */
+function byIdentity(children) {
+  const counts = new Map();
+  return new Map(
+    children.map(child => {
+      const kind = `${child.nodeName} ${child instanceof HTMLElement && child.dataset.key}`;
+      counts.set(kind, (counts.get(kind) ?? 0) + 1);
+      return [`${counts.get(kind)} ${kind}`, child];
+    }),
+  );
+}
+
+/**
+ * @param {ChildNode} child
+ * @param {ChildNode} model
+ */
+function imitate(child, model) {
+  if (child instanceof Element && model instanceof Element) {
+    for (const { name, value } of model.attributes) child.setAttribute(name, value);
+    patch(child, [...model.childNodes]);
+  } else {
+    child.textContent = model.textContent;
+  }
+}
+
+/**
+ * Fills a list with terms and their descriptions.
  * @param {HTMLElement} list
  * @param {string[][]} pairs
- * @param {(term: string, value: string) => HTMLElement} render
+ * @param {(value: string) => Content} render
  */
-export function describe(list, pairs, render = (_term, value) => make('dd', '', value)) {
-  const key = JSON.stringify(pairs);
-  if (list.dataset.key === key) return;
-  list.dataset.key = key;
-  list.replaceChildren(
-    ...pairs.flatMap(([term, value]) => [make('dt', '', term), render(term, value)]),
-  );
+export function describe(list, pairs, render = value => value) {
+  const items = pairs.flatMap(([term, value]) => [
+    keyed(term, make('dt', '', term)),
+    keyed(term, make('dd', '', render(value))),
+  ]);
+  patch(list, items);
 }
 
 /** @type {Set<() => void>} */

@@ -1,7 +1,7 @@
 // The summary at the top.
 
-/** @import { Member, Problem } from './api.js' */
-/** @import { State } from './cluster.js' */
+/** @import { Problem } from './api.js' */
+/** @import { ClusterNode, State } from './cluster.js' */
 import {
   cluster,
   compare,
@@ -16,9 +16,12 @@ import {
   transfers,
 } from './cluster.js';
 import { link } from './details.js';
-import { byId, make, text } from './dom.js';
+import { byId, keyed, make, patch, text } from './dom.js';
 import { only, toggleOnly } from './list.js';
-import { capital, LABELS, plural, span, statusAndReason } from './words.js';
+import { capital, plural, span, statusAndReason } from './words.js';
+
+/** Dead nodes that are named under the headline. */
+const MAX_MISSING = 3;
 
 export function topBar() {
   text(byId('cluster'), cluster || 'chitchat');
@@ -39,7 +42,7 @@ export function headline() {
     counts[state] = (counts[state] ?? 0) + 1;
   }
   const missing = [...nodes.values()].filter(node => RANKS[stateOf(node)] === 0).sort(compare);
-  const members = nodes.size - (counts.left ?? 0) - (counts.scheduled_for_deletion ?? 0);
+  const members = nodes.size - (counts.left ?? 0);
   const [level, verdict] = judge(counts, missing, members);
   byId('headline').className = `card ${level}`;
   text(byId('verdict'), verdict);
@@ -48,47 +51,44 @@ export function headline() {
   const icon = `data:image/svg+xml,<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'><circle cx='8' cy='8' r='7' fill='${colour}'/></svg>`;
   if (byId('icon').getAttribute('href') !== icon) byId('icon').setAttribute('href', icon);
 
-  const statuses = /** @type {State[]} */ (Object.keys(RANKS)).filter(
-    state => counts[state] || only === state,
-  );
-  const buttons = statuses.map(state => `${state} ${counts[state] ?? 0} ${only === state}`).join();
-  if (byId('counts').dataset.key !== buttons) {
-    byId('counts').dataset.key = buttons;
-    byId('counts').replaceChildren(
-      ...statuses.map(state => {
-        const button = make('button');
-        button.append(make('span', `mark ${state}`), `${counts[state] ?? 0} ${LABELS[state]}`);
-        button.setAttribute('aria-pressed', String(only === state));
-        button.onclick = () => toggleOnly(state);
-        return button;
-      }),
-    );
-  }
-  const advice = connected ? problems.map(problem => problemText(problem, verdict)) : [];
-  if (connected && conditionError)
+  showCounts(counts);
+  showProblems(verdict);
+  showMissing(connected ? missing : []);
+}
+
+/** @param {Partial<Record<State, number>>} counts */
+function showCounts(counts) {
+  const states = /** @type {State[]} */ (Object.keys(RANKS));
+  const buttons = states
+    .filter(state => counts[state] || only === state)
+    .map(state => {
+      const label = `${counts[state] ?? 0} ${state}`;
+      const button = keyed(state, make('button', '', make('span', `mark ${state}`), label));
+      button.setAttribute('aria-pressed', String(only === state));
+      button.onclick = () => toggleOnly(state);
+      return button;
+    });
+  patch(byId('counts'), buttons);
+}
+
+/** @param {string} verdict */
+function showProblems(verdict) {
+  const advice = problems.map(problem => problemText(problem, verdict));
+  if (conditionError)
     advice.push(`The request for /v1/condition failed (${conditionError}). Retrying.`);
-  if (byId('problems').dataset.key !== advice.join('\n')) {
-    byId('problems').dataset.key = advice.join('\n');
-    byId('problems').replaceChildren(...advice.map(words => make('li', '', words)));
-  }
-  const lines = connected
-    ? missing.slice(0, 3).map(node => [node.node_id, statusAndReason(node)])
-    : [];
-  const list = byId('missing'),
-    names = lines.map(([id]) => id).join('\n') + missing.length;
-  if (list.dataset.key !== names) {
-    list.dataset.key = names;
-    list.replaceChildren(
-      ...lines.map(([id]) => {
-        const item = make('li');
-        item.append(link(id), make('span'));
-        return item;
-      }),
+  patch(byId('problems'), connected ? advice.map(words => make('li', '', words)) : []);
+}
+
+/** @param {ClusterNode[]} missing */
+function showMissing(missing) {
+  const items = missing
+    .slice(0, MAX_MISSING)
+    .map(node =>
+      keyed(node.node_id, make('li', '', link(node.node_id), ` ${statusAndReason(node)}`)),
     );
-    if (lines.length && missing.length > 3)
-      list.append(make('li', 'muted', `and ${missing.length - 3} more`));
-  }
-  for (const [at, [, words]] of lines.entries()) text(list.children[at].children[1], ` ${words}`);
+  const rest = missing.length - items.length;
+  if (rest > 0) items.push(make('li', 'muted', `and ${rest} more`));
+  patch(byId('missing'), items);
 }
 
 /**
@@ -103,7 +103,7 @@ function problemText({ reason, details, remedy }, verdict) {
 
 /**
  * @param {Partial<Record<State, number>>} counts
- * @param {Member[]} missing
+ * @param {ClusterNode[]} missing
  * @param {number} members
  */
 function judge(counts, missing, members) {

@@ -1,41 +1,34 @@
 // The list of nodes, with its filter and keyboard controls. Only the visible rows exist.
 
-/** @import { Member } from './api.js' */
-/** @import { State } from './cluster.js' */
+/** @import { ClusterNode, State } from './cluster.js' */
 import { actions } from './actions.js';
 import { compare, names, nodes, stateOf } from './cluster.js';
-import { openDetails, opened } from './details.js';
+import { openDetails, panel } from './details.js';
 import { byId, paint, text } from './dom.js';
+import { matchesFilter, mayNeedHiddenKeys, setFilter } from './filter.js';
 import { newRow, showRow } from './row.js';
-import { LABELS, plural } from './words.js';
+import { plural } from './words.js';
 
-export const list = byId('list');
-export const filterField = /** @type {HTMLInputElement} */ (byId('filter'));
+const list = byId('list');
+const filterField = /** @type {HTMLInputElement} */ (byId('filter'));
 /** @type {Map<string, ReturnType<typeof newRow>>} The existing rows, by node id. */
 const rowOf = new Map();
-/** @type {Member[]} */
+/** @type {ClusterNode[]} */
 let order = [];
 /** @type {string | null} The node with the keyboard focus. */
 export let chosen = null;
 /** @type {State | null} Hides the nodes in other states. */
 export let only = null;
+/** The width of the list for which the rows were laid out. */
+let measuredWidth = 0;
 
 const rowHeight = () => parseFloat(getComputedStyle(list).getPropertyValue('--row'));
 
 /** Filters and sorts the nodes. */
 export function arrange() {
-  const words = filterField.value.toLowerCase().split(/\s+/).filter(Boolean);
-  order = [];
-  for (const node of nodes.values()) {
-    const state = stateOf(node);
-    if (only && state !== only) continue;
-    if (words.length) {
-      const keys = Object.entries(node.keys).map(([key, value]) => `${key}=${value}`);
-      const all = [node.node_id, LABELS[state], ...node.addrs, ...keys].join(' ').toLowerCase();
-      if (!words.every(word => all.includes(word))) continue;
-    }
-    order.push(node);
-  }
+  order = [...nodes.values()].filter(
+    node => (!only || stateOf(node) === only) && matchesFilter(node),
+  );
   // A row with buttons must stay under the pointer.
   order.sort(actions.size ? (a, b) => names.compare(a.node_id, b.node_id) : compare);
   const total = nodes.size;
@@ -44,11 +37,13 @@ export function arrange() {
     order.length === total ? plural(total, 'node') : `${order.length} of ${plural(total, 'node')}`,
   );
   byId('empty').hidden = order.length > 0 || !total;
+  byId('hidden-keys').hidden = !mayNeedHiddenKeys();
   paint(rows);
 }
 
 /** Creates the visible rows, and a few more. */
 export function rows() {
+  if (list.offsetWidth !== measuredWidth) resetRows();
   const height = rowHeight();
   const space = byId('space');
   const tall = `${order.length * height}px`;
@@ -56,6 +51,7 @@ export function rows() {
   list.setAttribute('aria-rowcount', String(order.length));
   const first = Math.max(0, Math.floor(list.scrollTop / height) - 4);
   const last = Math.min(order.length, Math.ceil((list.scrollTop + list.clientHeight) / height) + 4);
+  const width = list.clientWidth;
   const visible = new Set();
   for (let at = first; at < last; at++) {
     const node = order[at];
@@ -66,7 +62,7 @@ export function rows() {
       rowOf.set(node.node_id, row);
       space.append(row.element);
     }
-    showRow(row, node, at, at * height);
+    showRow(row, node, { at, top: at * height, width });
   }
   for (const [id, row] of rowOf) {
     if (!visible.has(id)) {
@@ -77,6 +73,31 @@ export function rows() {
   const active = chosen !== null && visible.has(chosen) ? `node-${chosen}` : '';
   if ((list.getAttribute('aria-activedescendant') ?? '') !== active)
     list.setAttribute('aria-activedescendant', active);
+  growRows(height);
+}
+
+/**
+ * Long names wrap. All rows must have the same height, so they take that of the tallest so far.
+ * @param {number} height
+ */
+function growRows(height) {
+  const heights = [...rowOf.values()].map(row => parseFloat(getComputedStyle(row.element).height));
+  const tallest = Math.ceil(Math.max(...heights));
+  if (tallest <= height) return;
+
+  const position = list.scrollTop / height;
+  list.style.setProperty('--row', `${tallest}px`);
+  byId('space').style.height = `${order.length * tallest}px`;
+  list.scrollTop = position * tallest;
+  paint(rows);
+}
+
+/** Forgets the measured sizes. */
+function resetRows() {
+  list.style.removeProperty('--row');
+  byId('space').replaceChildren();
+  rowOf.clear();
+  measuredWidth = list.offsetWidth;
 }
 
 /** @param {number} at */
@@ -89,6 +110,9 @@ function choose(at) {
     to * height,
     Math.max(list.scrollTop, (to + 1) * height - list.clientHeight),
   );
+  // The list itself may extend beyond the window.
+  rows();
+  rowOf.get(order[to].node_id)?.element.scrollIntoView({ block: 'nearest' });
 }
 
 /** @param {string} id */
@@ -104,25 +128,30 @@ export function toggleOnly(state) {
 }
 
 filterField.oninput = () => {
+  setFilter(filterField.value);
   list.scrollTop = 0;
-  paint(arrange);
+  resetRows();
+  arrange();
 };
 list.onscroll = () => paint(rows);
 addEventListener('resize', () => paint(rows));
 addEventListener('keydown', event => {
-  if (event.key === '/' && event.target !== filterField && !opened) {
+  if (event.key === '/' && event.target !== filterField && !panel.open) {
     event.preventDefault();
     filterField.focus();
+    filterField.select();
   }
 });
 filterField.onkeydown = event => {
   if (event.key === 'ArrowDown' || event.key === 'Enter') {
     event.preventDefault();
-    list.focus();
+    list.focus({ preventScroll: true });
+    choose(0);
   }
 };
 list.onfocus = () => {
-  if (chosen === null && list.matches(':focus-visible')) choose(0);
+  const hasChoice = order.some(node => node.node_id === chosen);
+  if (!hasChoice && list.matches(':focus-visible')) choose(0);
 };
 list.onkeydown = event => {
   if (event.target !== list) return;

@@ -11,10 +11,11 @@ import {
   refreshTransports,
   update,
 } from './cluster.js';
-import { details, refresh } from './details.js';
+import { details, refreshDetails } from './details.js';
 import { paint } from './dom.js';
+import { isFiltered } from './filter.js';
 import { headline, topBar } from './headline.js';
-import { arrange, filterField, rows } from './list.js';
+import { arrange, rows } from './list.js';
 import { showTimeline } from './timeline.js';
 import { chart, rejections, showTransfers } from './traffic.js';
 import { trust } from './trust.js';
@@ -28,17 +29,17 @@ let source = null;
 let requestedAt = 0;
 
 const membersChanged = () => {
-  paint(arrange, headline, trust);
+  paint(arrange, headline, trust, details);
   refreshActions();
 };
-const rowChanged = () => paint(filterField.value ? arrange : rows);
+const rowChanged = () => paint(isFiltered() ? arrange : rows);
 
 /** @type {Record<string, () => void>} By the type of the event. */
 const REACTIONS = {
   snapshot_end: () => paint(arrange, headline, topBar, trust),
   joined: membersChanged,
   status: membersChanged,
-  removed: () => paint(arrange, headline, trust),
+  removed: membersChanged,
   addresses: rowChanged,
   key_set: rowChanged,
   key_deleted: rowChanged,
@@ -46,10 +47,10 @@ const REACTIONS = {
   history: () => paint(showTimeline, chart),
   timeline: () => paint(showTimeline, details),
   vitals() {
-    paint(arrange, headline, rejections, showTransfers, chart, trust);
+    paint(arrange, headline, rejections, showTransfers, chart, trust, showTimeline);
     refreshCondition().then(() => paint(headline));
     refreshTransports().then(() => paint(rows));
-    refresh();
+    refreshDetails();
   },
 };
 
@@ -71,7 +72,7 @@ function connectionLost() {
   source?.close();
   source = null;
   markDisconnected();
-  paint(topBar, headline, details);
+  paint(topBar, headline, details, rows, showTimeline, trust);
   setTimeout(connect, 1_000);
 }
 

@@ -1,45 +1,34 @@
 // The list of events.
 
 /** @import { TimelineEntry } from './api.js' */
-import { MAX_EVENTS, now, timeline, watching } from './cluster.js';
+import { now, timeline, watching } from './cluster.js';
 import { link } from './details.js';
-import { byId, make, text } from './dom.js';
+import { byId, keyed, make, patch, text } from './dom.js';
 import { clock, span, unbroken } from './words.js';
 
-/** @type {Map<TimelineEntry, HTMLElement>} */
-const itemOf = new Map();
-
 export function showTimeline() {
-  const wanted = new Set(timeline.slice(0, MAX_EVENTS));
-  for (const [entry, item] of itemOf) {
-    if (wanted.has(entry)) continue;
-    item.remove();
-    itemOf.delete(entry);
-  }
-
-  // The other entries keep their place, and with it any selection.
-  const fresh = [...wanted].filter(entry => !itemOf.has(entry));
-  byId('timeline').prepend(...fresh.map(newItem));
-
-  byId('calm').hidden = wanted.size > 0 || !watching;
+  patch(byId('timeline'), timeline.map(eventItem));
+  byId('calm').hidden = timeline.length > 0 || !watching;
   text(byId('calm'), `No events for ${span(now() - watching)}`);
 }
 
 /** @param {TimelineEntry} entry */
-function newItem(entry) {
-  const item = make('li'),
-    words = make('span');
+function eventItem(entry) {
   const time = make('time', '', clock(entry.at));
   time.dateTime = entry.at;
-  if (entry.node_id) words.append(link(entry.node_id), ' ');
-  words.append(
-    make(
-      'span',
-      { good: 'good', bad: 'bad', warning: 'warning' }[entry.level] ?? '',
-      unbroken(entry.text),
-    ),
-  );
-  item.append(time, words);
-  itemOf.set(entry, item);
-  return item;
+  const item = make('li', '', time, make('span', '', ...sentence(entry)));
+  return keyed(JSON.stringify(entry), item);
+}
+
+/**
+ * The node is the subject of an event, unless this node has rejected it.
+ * @param {TimelineEntry} entry
+ */
+function sentence({ node_id, level, text: words }) {
+  const coloured = (/** @type {string} */ part) => make('span', level, unbroken(part));
+  if (!node_id) return [coloured(words)];
+
+  const rejection = `rejected ${node_id} `;
+  if (!words.startsWith(rejection)) return [link(node_id), ' ', coloured(words)];
+  return [coloured('rejected '), link(node_id), ' ', coloured(words.slice(rejection.length))];
 }

@@ -2,7 +2,7 @@
 
 /** @import { Counter, Traffic } from './api.js' */
 import { rejected, traffic, transfers } from './cluster.js';
-import { byId, describe, make, text } from './dom.js';
+import { byId, describe, keyed, make, patch, text } from './dom.js';
 import { amount, span, transferText } from './words.js';
 
 export function chart() {
@@ -45,17 +45,14 @@ export function chart() {
 /** Apart from the rows, because a new node has none until its state is complete. */
 export function showTransfers() {
   byId('transfers').hidden = !transfers.length;
-  byId('arriving').replaceChildren(
-    ...transfers.map(transfer => {
-      const label = make('label', transfer.stalled ? 'warning' : 'muted');
-      const bar = Object.assign(make('progress'), {
-        max: transfer.total_bytes,
-        value: transfer.received_bytes,
-      });
-      label.append(make('b', '', transfer.owner), ` ${transferText(transfer)}`, bar);
-      return label;
-    }),
-  );
+  const labels = transfers.map(transfer => {
+    const bar = make('progress');
+    bar.max = transfer.total_bytes;
+    bar.value = transfer.received_bytes;
+    const content = [make('b', '', transfer.owner), ` ${transferText(transfer)}`, bar];
+    return keyed(transfer.owner, make('label', transfer.stalled ? 'warning' : 'muted', ...content));
+  });
+  patch(byId('arriving'), labels);
 }
 
 export function rejections() {
@@ -67,7 +64,7 @@ export function rejections() {
   describe(
     byId('rejected'),
     reasons.length
-      ? reasons.map(([reason, count]) => [`${count} rejected`, reason])
+      ? reasons.map(([reason, count]) => [`${count} rejected`, reason.replaceAll('_', ' ')])
       : [['0 rejected', 'since this node started']],
   );
 }

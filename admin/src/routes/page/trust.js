@@ -2,7 +2,7 @@
 
 import { names, nodes, self } from './cluster.js';
 import { link } from './details.js';
-import { byId, make, text } from './dom.js';
+import { byId, make, patch, text } from './dom.js';
 import { expires, expiry } from './words.js';
 
 /**
@@ -71,7 +71,7 @@ export function trust() {
     ];
     const without =
       accepted < total
-        ? certified.filter(node => !(fingerprint in node.certificate.trusted_cas))
+        ? certified.filter(node => !Object.hasOwn(node.certificate.trusted_cas, fingerprint))
         : [];
     for (const [at, node] of without.slice(0, MAX_NAMED).entries()) {
       line.push(at ? ', ' : '; not trusted by ', { id: node.node_id });
@@ -119,12 +119,13 @@ function advise(cas, total) {
       'warning',
       `${partial.accepted} of ${total} nodes trust ${partial.name}: do not drop the other CA`,
     ];
-  if (cas.length === 1) return ['good', `All ${total} nodes trust ${cas[0].name}`];
+  const allTrust = total === 1 ? 'The only live node trusts' : `All ${total} nodes trust`;
+  if (cas.length === 1) return ['good', `${allTrust} ${cas[0].name}`];
   const unused = cas.find(ca => !ca.issued);
   if (unused && hasSecret)
     return [
       'good',
-      `All ${total} nodes trust ${unused.name}, and none uses it. If it is the new one, ${unused.isSecret ? 'move it to the first line' : 'issue certificates with it'}; if it is the old one, drop it`,
+      `${allTrust} ${unused.name}, and none uses it. If it is the new one, ${unused.isSecret ? 'move it to the first line' : 'issue certificates with it'}; if it is the old one, drop it`,
     ];
   if (hasSecret)
     return [
@@ -137,28 +138,24 @@ function advise(cas, total) {
   if (unused)
     return [
       'good',
-      `All ${total} nodes trust ${cas.length} CAs. ${unused.name} has issued none of their certificates: if it is the old one, drop it, but keep the root of an intermediate CA that is in use`,
+      `${allTrust} ${cas.length} CAs. ${unused.name} has issued none of their certificates: if it is the old one, drop it, but keep the root of an intermediate CA that is in use`,
     ];
   return [
     'warning',
-    `All ${total} nodes trust ${cas.length} CAs, and each has issued some of their certificates: drop none yet`,
+    `${allTrust} ${cas.length} CAs, and each has issued some of their certificates: drop none yet`,
   ];
 }
 
 /**
- * Fills a list with lines of text and links to nodes, unless they are unchanged.
+ * Fills a list with lines of text and links to nodes.
  * @param {HTMLElement} list
  * @param {Line[]} lines
  */
 function fill(list, lines) {
-  const key = JSON.stringify(lines);
-  if (list.dataset.key === key) return;
-  list.dataset.key = key;
-  list.replaceChildren(
-    ...lines.map(parts => {
-      const item = make('li');
-      item.append(...parts.map(part => (typeof part === 'string' ? part : link(part.id))));
-      return item;
-    }),
+  const render = (/** @type {Line[number]} */ part) =>
+    typeof part === 'string' ? part : link(part.id);
+  patch(
+    list,
+    lines.map(parts => make('li', '', ...parts.map(render))),
   );
 }

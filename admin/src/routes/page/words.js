@@ -1,17 +1,11 @@
 // Puts times, sizes and statuses into words.
 
-/** @import { Certificate, Member, Transfer } from './api.js' */
-/** @import { State } from './cluster.js' */
-import { now } from './cluster.js';
+/** @import { Certificate, Transfer } from './api.js' */
+/** @import { ClusterNode } from './cluster.js' */
+import { now, stateOf, stateSince } from './cluster.js';
 
-export const LABELS = {
-  alive: 'alive',
-  silent: 'silent',
-  dead: 'dead',
-  left: 'left',
-  scheduled_for_deletion: 'scheduled for deletion',
-  duplicate: 'duplicate',
-};
+/** @param {number} milliseconds */
+export const inSeconds = milliseconds => (milliseconds / 1000).toFixed(1);
 
 /** @param {number} milliseconds */
 export function span(milliseconds) {
@@ -24,12 +18,29 @@ export function span(milliseconds) {
 
 /**
  * Such as "dead for 12 s".
- * @param {State} status
- * @param {string} since
+ * @param {ClusterNode} node
  */
-export function statusText(status, since) {
-  if (status === 'scheduled_for_deletion') return LABELS[status];
-  return `${LABELS[status]} for ${span(now() - Date.parse(since))}`;
+export function statusText(node) {
+  const state = stateOf(node);
+  const time = span(now() - stateSince(node));
+  if (state === 'left') return `left gracefully ${time} ago`;
+  return `${state === 'silent' ? 'alive' : state} for ${time}`;
+}
+
+/**
+ * Why a node has failed, if it has.
+ * @param {ClusterNode} node
+ */
+export const causeOf = node => (stateOf(node) === 'left' ? undefined : node.reason);
+
+/**
+ * @param {string} value
+ * @param {number} length in characters
+ */
+export function shorten(value, length) {
+  // A character takes up to two code units.
+  const start = [...value.slice(0, 2 * length)].slice(0, length).join('');
+  return start === value ? value : `${start}…`;
 }
 
 /** @param {number} bytes */
@@ -58,9 +69,9 @@ export const unbroken = words => words.replace(/(\d) (?=(s|min|h|days)\b)/g, '$1
  */
 export const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`;
 
-/** @param {Member} node */
+/** @param {ClusterNode} node */
 export const statusAndReason = node =>
-  unbroken(`${statusText(node.status, node.since)}: ${node.reason ?? ''}`);
+  unbroken([statusText(node), causeOf(node)].filter(Boolean).join(': '));
 
 /** @param {string} words */
 export const capital = words => words.charAt(0).toUpperCase() + words.slice(1);

@@ -142,7 +142,8 @@ async fn the_page_shows_buttons_only_with_the_token() {
     browser.open(&format!("http://{}/#token=s3cret", harness.addr)).await;
     browser.until("document.querySelectorAll('#node-b .actions button').length === 2").await;
     assert_eq!(browser.text("#node-a .actions").await, "");
-    browser.click("#node-b .actions button:last-child").await;
+    // Its second half must not reach the button that has appeared by then.
+    browser.double_click("#node-b .actions button:last-child").await;
     browser.until("document.querySelector('#node-b .actions').innerText === 'Bring back'").await;
 
     // The row stays under the pointer when its node dies.
@@ -291,8 +292,9 @@ async fn a_large_value_does_not_displace_other_keys_in_the_list_or_the_details()
     browser.open(&format!("http://{}/", harness.addr)).await;
     let keys = "[...document.querySelectorAll('.keys span')]";
     browser.until(&format!("{keys}.length === 3")).await;
-    let is_truncated = format!("return {keys}.map(key => key.scrollWidth > key.clientWidth)");
-    assert_eq!(browser.run::<Vec<bool>>(&is_truncated).await, [false, true, false]);
+    let shown: Vec<String> =
+        browser.run(&format!("return {keys}.map(key => key.textContent)")).await;
+    assert_eq!(shown, ["role=indexer", "zone=a", "+1"]);
 
     current.send_modify(|node| node["keys"]["shards"] = json!("x\n".repeat(50)));
     browser.show("light", 390, 844).await;

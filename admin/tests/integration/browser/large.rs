@@ -98,7 +98,7 @@ fn trouble() -> (Vec<Value>, Value) {
     let [silent, crashed] = [silent, crashed].map(|reason| format!("dead: {reason}"));
     let timeline = json!([
         entry(5_400, "good", Some("searcher-2"), "joined"),
-        entry(4_000, "info", Some("frontend-3"), "left on purpose"),
+        entry(4_000, "info", Some("frontend-3"), "left gracefully"),
         entry(3_000, "good", Some("indexer-2"), "alive again after 14.2 s"),
         entry(
             800,

@@ -12,7 +12,8 @@ async fn markup_in_names_values_events_and_certificates_is_shown_as_text() {
     let Some(browser) = Browser::start().await else { return };
     let large_value = format!("<u>start{}<u>end", "x".repeat(200));
     let mut own = certified(node("a", "10.0.0.1", "<u>role"), 9, &[("3F:2A", "CN=<u>ca")]);
-    own["keys"]["<u>key"] = json!(large_value);
+    own["keys"]["<u>key"] = json!("x");
+    own["keys"]["large"] = json!(large_value);
     let mut dead = node("<u>dead", "10.0.0.2", "x");
     dead["status"] = json!("dead");
     let event = json!({ "at": at(0), "level": "bad", "node_id": "a", "text": "<u>event" });

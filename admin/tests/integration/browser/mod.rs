@@ -13,5 +13,7 @@ mod headline;
 mod large;
 mod markup;
 mod process;
+mod quickwit;
+mod reading;
 mod trust;
 mod webdriver;

@@ -109,6 +109,26 @@ impl Session {
         self.to_element(selector, Method::POST, "click", json!({})).await;
     }
 
+    /// Clicks a point of the window. `count` is 2 for the second half of a double click, which
+    /// WebDriver's own actions would derive from their timing.
+    pub(crate) async fn click_at(&self, [x, y]: [f64; 2], count: u8) {
+        for step in ["mousePressed", "mouseReleased"] {
+            let event =
+                json!({ "type": step, "x": x, "y": y, "button": "left", "clickCount": count });
+            self.send_to_browser("Input.dispatchMouseEvent", event).await;
+        }
+    }
+
+    pub(crate) async fn double_click(&self, selector: &str) {
+        let centre = format!(
+            "const box = document.querySelector('{selector}').getBoundingClientRect();
+            return [box.x + box.width / 2, box.y + box.height / 2]"
+        );
+        let centre = self.run(&centre).await;
+        self.click_at(centre, 1).await;
+        self.click_at(centre, 2).await;
+    }
+
     pub(crate) async fn send_keys(&self, selector: &str, keys: &str) {
         self.to_element(selector, Method::POST, "value", json!({ "text": keys })).await;
     }

@@ -1,0 +1,85 @@
+// Selects nodes and keys by the text of the filter.
+
+/** @import { ClusterNode } from './cluster.js' */
+import { nodes, stateOf } from './cluster.js';
+
+/** @typedef {{ key: string, value: string, isNegated: boolean }} Condition */
+
+/** @type {Condition[]} Exact, like those of `chitchat members --where`. */
+let conditions = [];
+/** @type {string[]} In lower case. Each may occur anywhere in a node's description or keys. */
+let searchWords = [];
+
+export const isFiltered = () => conditions.length + searchWords.length > 0;
+
+/**
+ * Terms are separated by spaces, except within double quotes.
+ * @param {string} input
+ */
+export function setFilter(input) {
+  conditions = [];
+  searchWords = [];
+  for (const [quoted] of input.matchAll(/(?:[^\s"]|"[^"]*"?)+/g)) {
+    const term = quoted.replaceAll('"', '');
+    const condition = /^(.*?)(!?)=(.*)$/s.exec(term);
+    if (condition) {
+      const [, key, negation, value] = condition;
+      conditions.push({ key, value, isNegated: negation === '!' });
+    } else {
+      searchWords.push(term.toLowerCase());
+    }
+  }
+}
+
+/** @param {ClusterNode} node */
+export function matchesFilter(node) {
+  const meets = conditions.every(
+    ({ key, value, isNegated }) => (node.keys.get(key) === value) !== isNegated,
+  );
+  const isInKeys = (/** @type {string} */ word) =>
+    [...node.keys].some(pair => pairContains(pair, word));
+  return meets && wordsForKeys(node).every(isInKeys);
+}
+
+/**
+ * The keys by which the filter has found a node, best match first.
+ * @param {ClusterNode} node
+ */
+export function matchingKeys(node) {
+  if (!isFiltered()) return [];
+
+  const words = wordsForKeys(node);
+  const matches = [...node.keys].map(pair => ({
+    pair,
+    count:
+      conditions.filter(({ key }) => key === pair[0]).length +
+      words.filter(word => pairContains(pair, word)).length,
+  }));
+  return matches
+    .filter(({ count }) => count > 0)
+    .sort((a, b) => b.count - a.count)
+    .map(({ pair }) => pair);
+}
+
+/** Whether keys that the server hides could change the result. */
+export function mayNeedHiddenKeys() {
+  const all = [...nodes.values()];
+  const isUnknown = (/** @type {Condition} */ { key }) => !all.some(node => node.keys.has(key));
+  const findsNothing = () => isFiltered() && !all.some(matchesFilter);
+  return all.some(node => node.hasHiddenKeys) && (conditions.some(isUnknown) || findsNothing());
+}
+
+/**
+ * The words that are not in a node's name, status or addresses.
+ * @param {ClusterNode} node
+ */
+function wordsForKeys(node) {
+  const description = [node.node_id, stateOf(node), ...node.addrs].join('\n').toLowerCase();
+  return searchWords.filter(word => !description.includes(word));
+}
+
+/**
+ * @param {string[]} pair a key and its value
+ * @param {string} word
+ */
+const pairContains = (pair, word) => pair.some(part => part.toLowerCase().includes(word));
