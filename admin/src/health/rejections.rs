@@ -1,11 +1,12 @@
 //! Remembers why a node and its peers have lately rejected each other.
 //!
 //! A rejection leaves no state in the node, only a notice. It is repeated with each attempt to
-//! connect, so one that is not repeated is over.
+//! connect, so one that is not repeated is over, and so is one of a peer that has connected since.
 //!
 //! Only seeds and members count, including members that were removed as untrusted. Anybody can fail
 //! a handshake, which says nothing about this node.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -32,11 +33,21 @@ pub(crate) enum Cause {
     UntrustedPeer,
 }
 
-/// The last rejection of each cause: its time, and who was involved.
+/// The other side of a failed handshake.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Peer {
+    Member(Arc<str>),
+    At(SocketAddr),
+}
+
+/// Without a peer if it was not a handshake that failed: such a peer may well be connected.
+type Subject = (Cause, Option<Peer>);
+
+/// The last rejection of each cause and peer: its time, and who was involved.
 #[derive(Debug)]
 pub(crate) struct Rejections {
     node: ChitchatHandle,
-    last: Mutex<BTreeMap<Cause, (Instant, String)>>,
+    last: Mutex<BTreeMap<Subject, (Instant, String)>>,
     /// The last seed that had no time for a handshake.
     busy_seed: Mutex<Option<(Instant, SocketAddr)>>,
     /// The last stalled handshake with a seed, as a text that includes the remedy.
@@ -85,9 +96,10 @@ impl Rejections {
             &notice
         {
             self.record_unreachable_seed(*addr, reason);
-        } else if let Some((cause, details)) = classify(notice) {
+        } else if let Some((subject, details)) = classify(notice) {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            last.insert(cause, (Instant::now(), details));
+            last.retain(|_, (at, _)| at.elapsed() < LIFETIME);
+            last.insert(subject, (Instant::now(), details));
         }
     }
 
@@ -115,10 +127,30 @@ impl Rejections {
         last.filter(|(at, _)| at.elapsed() < LIFETIME).map(|(_, addr)| addr)
     }
 
+    /// The latest rejection of each cause that is not over.
     pub(crate) fn recent(&self) -> Vec<(Cause, String)> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = last.iter().filter(|(_, (at, _))| at.elapsed() < LIFETIME);
-        recent.map(|(cause, (_, details))| (*cause, details.clone())).collect()
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.retain(|(_, peer), (at, _)| {
+            let age = at.elapsed();
+            age < LIFETIME && !peer.as_ref().is_some_and(|peer| self.was_heard_within(peer, age))
+        });
+
+        let mut recent: Vec<_> = last.iter().collect();
+        recent.sort_by_key(|((cause, _), (at, _))| (*cause, Reverse(*at)));
+        recent.dedup_by_key(|((cause, _), _)| *cause);
+        recent.into_iter().map(|((cause, _), (_, details))| (*cause, details.clone())).collect()
+    }
+
+    fn was_heard_within(&self, peer: &Peer, time: Duration) -> bool {
+        let was_heard = |node_id: &str| {
+            self.node.node_health(node_id).ok().flatten().is_some_and(|it| it.silence < time)
+        };
+        match peer {
+            Peer::Member(node_id) => was_heard(node_id),
+            Peer::At(addr) => self.node.snapshot().nodes().any(|state| {
+                state.advertise_addrs().contains(addr) && was_heard(&state.id().node_id)
+            }),
+        }
     }
 }
 
@@ -131,24 +163,26 @@ async fn record_all(weak: Weak<Rejections>, notices: Arc<AsyncMutex<NoticeStream
     }
 }
 
-fn classify(notice: OperatorNotice) -> Option<(Cause, String)> {
+fn classify(notice: OperatorNotice) -> Option<(Subject, String)> {
     use OperatorNotice::{Node, Transport};
     use Rejection::{GenerationFromTheFuture, TooManyNodes};
+
+    let peer = |node_id: Option<_>, addr| Some(node_id.map_or(Peer::At(addr), Peer::Member));
     Some(match notice {
         Node(Notice::RejectedByPeer { peer, reason: GenerationFromTheFuture }) => {
-            (Cause::OwnClockAhead, format!("compared with {peer}"))
+            ((Cause::OwnClockAhead, None), format!("compared with {peer}"))
         }
         Node(Notice::NodeRejected { node_id, reason: GenerationFromTheFuture }) => {
-            (Cause::OwnClockBehind, format!("compared with {node_id}"))
+            ((Cause::OwnClockBehind, None), format!("compared with {node_id}"))
         }
         Node(Notice::RejectedByPeer { peer, reason: TooManyNodes }) => {
-            (Cause::ByPeer, format!("{peer} has reached its limit max_nodes"))
+            ((Cause::ByPeer, None), format!("{peer} has reached its limit max_nodes"))
         }
-        Transport(Report::RejectedByPeer { addr, reason, .. }) => {
-            (Cause::ByPeer, format!("{addr}: {reason}"))
+        Transport(Report::RejectedByPeer { node_id, addr, reason }) => {
+            ((Cause::ByPeer, peer(node_id, addr)), format!("{addr}: {reason}"))
         }
-        Transport(Report::IdentityRejected { addr, reason, .. }) => {
-            (Cause::UntrustedPeer, format!("{}: {reason}", addr.ip()))
+        Transport(Report::IdentityRejected { expected, addr, reason, .. }) => {
+            ((Cause::UntrustedPeer, peer(expected, addr)), format!("{}: {reason}", addr.ip()))
         }
         _ => return None,
     })

@@ -172,6 +172,7 @@ pub(crate) async fn run(view: Weak<View>) {
     let mut changes = strong.node.watcher();
     let mut notices = strong.node.notices();
     let monitored = Arc::clone(&strong.monitored);
+    let mut had_caught_up = strong.checkup.update_caught_up();
     drop(strong);
 
     let mut before = members.current();
@@ -202,9 +203,10 @@ pub(crate) async fn run(view: Weak<View>) {
         let Some(view) = view.upgrade() else { return };
         // Replace the snapshot even if no member has changed, because an old one keeps overwritten
         // values in memory.
+        let has_caught_up = view.checkup.update_caught_up();
         let after = members.current();
-        let entries = entries(&view, &before, &after);
-        before = after;
+        let entries = entries(&view, &before, &after, had_caught_up);
+        (before, had_caught_up) = (after, has_caught_up);
         view.records.send_if_modified(|records| {
             let modified = !entries.is_empty();
             records.add(entries);
@@ -225,18 +227,29 @@ fn record_tick(view: &View) -> Instant {
 }
 
 /// Converts the changes between two snapshots to entries.
+///
+/// A node that starts discovers members that have joined, died or left long ago. Only their deaths
+/// and leaves have a known time.
 fn entries(
     view: &View,
     before: &ClusterStateSnapshot,
     after: &ClusterStateSnapshot,
+    had_caught_up: bool,
 ) -> Vec<TimelineEntry> {
+    let has_just_joined = |state: &NodeState| {
+        // By default, a generation is the time of the start.
+        let is_younger = state.id().generation_id >= after.self_id().generation_id;
+        state.status() == NodeStatus::Alive && (had_caught_up || is_younger)
+    };
+
     let events = diff_members(before, after);
     let entry = |event: &Event| {
         let (id, level, text) = match event {
-            Event::Joined { state } => {
-                let restarted = before.node(&state.id().node_id).is_some();
-                let text = if restarted { "restarted" } else { "joined" };
-                (state.id(), Level::Good, text.to_owned())
+            Event::Joined { state } if before.node(&state.id().node_id).is_some() => {
+                (state.id(), Level::Good, "restarted".to_owned())
+            }
+            Event::Joined { state } if has_just_joined(state) => {
+                (state.id(), Level::Good, "joined".to_owned())
             }
             // The node has restarted, which its `Joined` event reports.
             Event::Removed { id, .. } if after.node(&id.node_id).is_some() => return None,
@@ -267,8 +280,13 @@ fn entries(
             _ => return None,
         };
 
-        let node_id = Some(id.node_id.to_string());
-        Some(TimelineEntry { at: SystemTime::now(), level, node_id, text })
+        let at = match event {
+            Event::Joined { .. } | Event::Failed { .. } | Event::Left { .. } => {
+                after.node(&id.node_id)?.status_since()
+            }
+            _ => SystemTime::now(),
+        };
+        Some(TimelineEntry { at, level, node_id: Some(id.node_id.to_string()), text })
     };
 
     events.iter().filter_map(entry).collect()

@@ -117,7 +117,7 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         Notice::IdentityMismatch { claimed, verified } => about(
             verified,
             Warning,
-            format!("rejected: it claims to be {claimed}, but its certificate is for another node"),
+            format!("was rejected: it claims to be {claimed}, but its certificate is for another node"),
         ),
         Notice::Liar { peer, about: node_id } => about(
             peer,
@@ -193,10 +193,12 @@ fn of_peer(report: &Report) -> Option<Entry> {
             (owned(node_id), Warning, format!("{who}rejects this node: {reason}"))
         }
         Report::IdentityRejected { addr, expected, presented, reason } => {
-            let who = match presented.as_deref() {
-                Some(name) if reason.contains(name) => "a peer",
-                Some(name) => name,
-                None => "a peer without a name",
+            let who = match (expected.as_deref(), presented.as_deref()) {
+                // The page looks for this beginning.
+                (Some(node_id), _) => node_id,
+                (None, Some(name)) if reason.contains(name) => "a peer",
+                (None, Some(name)) => name,
+                (None, None) => "a peer without a name",
             };
             let text = format!("rejected {who} at {}: {reason}", addr.ip());
             (owned(expected), Warning, text)

@@ -130,11 +130,17 @@ pub(crate) fn certificate(state: &NodeState) -> Option<api::Certificate> {
 pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<String> {
     match state.status() {
         NodeStatus::Alive => None,
-        NodeStatus::Dead if health.is_some_and(|health| health.port_closed) => {
-            // The page looks for the first words.
+        // The page looks for the words of these.
+        NodeStatus::Left => Some("left gracefully".to_owned()),
+        NodeStatus::ScheduledForDeletion if health.is_some_and(|health| health.has_left) => {
+            Some("left gracefully".to_owned())
+        }
+        NodeStatus::Dead | NodeStatus::ScheduledForDeletion
+            if health.is_some_and(|health| health.port_closed) =>
+        {
             Some("its port is closed".to_owned())
         }
-        NodeStatus::Dead => Some(health.map_or_else(
+        NodeStatus::Dead | NodeStatus::ScheduledForDeletion => Some(health.map_or_else(
             || "heartbeat timeout".to_owned(),
             |health| {
                 let since = state.status_since().elapsed().unwrap_or_default();
@@ -149,10 +155,6 @@ pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<St
                 format!("no heartbeat within the {} tolerated", Brief(tolerated))
             },
         )),
-        NodeStatus::Left => Some("left gracefully".to_owned()),
-        NodeStatus::ScheduledForDeletion => {
-            Some("dead or left, and will be removed soon".to_owned())
-        }
         NodeStatus::Duplicate => Some(
             "duplicate node id: this process has stopped gossiping; give every node a unique id"
                 .to_owned(),

@@ -10,6 +10,7 @@ mod cluster;
 mod errors;
 mod harness;
 mod headline;
+mod history;
 mod large;
 mod markup;
 mod process;
