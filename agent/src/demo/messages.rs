@@ -50,7 +50,7 @@ pub(super) enum Report {
 pub(super) struct View {
     /// By name, including the node itself.
     pub(super) members: BTreeMap<String, Member>,
-    /// The latest to arrive, newest first.
+    /// The latest that have not expired, newest first.
     pub(super) broadcasts: Vec<Entry>,
     /// When the node last rejected a peer's certificate.
     pub(super) rejected_at_ms: Option<f64>,

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use serde::Serialize;
 
 use super::links::Links;
-use super::messages::View;
+use super::messages::{View, now_ms};
 use super::process::Condition;
 
 #[derive(Debug, Serialize)]
@@ -14,6 +14,8 @@ pub(super) struct Overview {
     pub(super) nodes: Vec<Node>,
     /// `None` unless it runs.
     pub(super) stranger: Option<Stranger>,
+    /// On the clock of the entries, which a browser on another machine does not share.
+    now_ms: f64,
     is_split: bool,
     is_udp_blocked: bool,
     /// 1 if the responsive nodes agree on who is alive, and on the keys of those members.
@@ -76,10 +78,12 @@ impl FirstArrivals {
 impl Overview {
     pub(super) fn new(mut nodes: Vec<Node>, stranger: Option<Stranger>, links: &Links) -> Self {
         add_delays(&mut nodes);
+        sort_broadcasts(&mut nodes);
         Overview {
             distinct_views: count_distinct_views(&nodes),
             nodes,
             stranger,
+            now_ms: now_ms(),
             is_split: links.is_split(),
             is_udp_blocked: links.is_udp_blocked(),
         }
@@ -101,6 +105,19 @@ fn add_delays(nodes: &mut [Node]) {
     for entry in nodes.iter_mut().flat_map(|node| node.view.entries_mut()) {
         // The owner may notice a write through its socket later than a peer does.
         entry.delay_ms = written_at.get(&entry.id).map(|at| (entry.seen_at_ms - at).max(0.0));
+    }
+}
+
+/// A node can only estimate when a broadcast was sent, so their orders may differ. This sorts them
+/// by their first appearance on any node, newest first.
+fn sort_broadcasts(nodes: &mut [Node]) {
+    let mut appeared_at = HashMap::<String, f64>::new();
+    for entry in nodes.iter().flat_map(|node| &node.view.broadcasts) {
+        let at = appeared_at.entry(entry.id.clone()).or_insert(entry.seen_at_ms);
+        *at = at.min(entry.seen_at_ms);
+    }
+    for node in nodes {
+        node.view.broadcasts.sort_by(|a, b| appeared_at[&b.id].total_cmp(&appeared_at[&a.id]));
     }
 }
 

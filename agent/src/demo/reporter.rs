@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chitchat::{
     Broadcast, ChitchatHandle, ChitchatId, Event, EventStream, NodeState, NodeStatus, Stats,
@@ -66,10 +66,17 @@ struct Reporter {
     keys_seen_at: HashMap<String, f64>,
     /// When the node sent the broadcasts that it has not read back yet.
     broadcasts_sent_at: HashMap<String, f64>,
-    broadcasts: Vec<Entry>,
+    broadcasts: Vec<Received>,
     failures: u64,
     rejections: u64,
     rejected_at_ms: Option<f64>,
+}
+
+/// A broadcast that has arrived.
+struct Received {
+    entry: Entry,
+    sent_at_ms: f64,
+    expires_at: Instant,
 }
 
 impl Reporter {
@@ -128,7 +135,12 @@ impl Reporter {
             written_here: broadcast.sender == self.node.id(),
             delay_ms: None,
         };
-        self.broadcasts.insert(0, entry);
+        let sent_at_ms = now_ms() - broadcast.age.as_secs_f64() * 1e3;
+        let expires_at = Instant::now() + broadcast.time_left;
+        self.broadcasts.push(Received { entry, sent_at_ms, expires_at });
+
+        // Old ones that arrive after a partition must not displace the latest.
+        self.broadcasts.sort_by(|a, b| b.sent_at_ms.total_cmp(&a.sent_at_ms));
         self.broadcasts.truncate(MAX_ENTRIES);
     }
 
@@ -137,8 +149,10 @@ impl Reporter {
         let stats = self.node.stats();
         let now = now_ms();
         let seen_before = std::mem::take(&mut self.keys_seen_at);
+        // A node that restarts no longer receives these, so its view would differ for good.
+        self.broadcasts.retain(|broadcast| broadcast.expires_at > Instant::now());
         let mut view = View {
-            broadcasts: self.broadcasts.clone(),
+            broadcasts: self.broadcasts.iter().map(|broadcast| broadcast.entry.clone()).collect(),
             failures: self.failures,
             ..View::default()
         };

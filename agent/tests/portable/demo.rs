@@ -52,6 +52,18 @@ impl Demo {
         self.call(&format!("GET /v1/nodes/{name}"), &Value::Null, 200)
     }
 
+    /// Runs a command of the agent on `node-1`.
+    #[cfg(unix)]
+    pub(crate) fn command(&self, args: &[&str]) {
+        let socket = self.folder.join("node-1/admin.sock");
+        crate::process::run(chitchat(args).arg("--socket").arg(socket)).success();
+    }
+
+    #[cfg(unix)]
+    pub(crate) fn signal(&self, name: &str) {
+        self.process.signal(name);
+    }
+
     fn node(&self, position: usize) -> Value {
         self.call("GET /demo/overview", &Value::Null, 200)["nodes"][position].take()
     }

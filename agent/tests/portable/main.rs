@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "it says what is skipped")]
 
+mod actions;
 mod commands;
 mod demo;
 mod fallback;

@@ -75,7 +75,7 @@ export class Card {
     const heading = add(this.element, 'div', 'heading');
     this.verb = add(add(heading, 'h3', '', name), 'span');
     const isEmbedded = name === 'node-6';
-    if (isEmbedded) add(heading, 'span', 'note', 'runs in the demo’s own process');
+    if (isEmbedded) add(heading, 'span', 'note', 'runs in the demo’s process');
     this.buttons = (isEmbedded ? [] : BUTTONS).map(kind => {
       const button = add(heading, 'button');
       button.dataset.action = kind.action;

@@ -2,7 +2,7 @@
 
 /** @import { ClusterNode, Entry, Overview, Stranger } from './overview.js' */
 import { byId, draw, setAttribute, show } from './dom.js';
-import { copyOf, isLinkUp, usesTcp } from './overview.js';
+import { copyOf, isLinkUp, isSpreading, usesTcp } from './overview.js';
 import { arrivalText } from './words.js';
 
 /** @typedef {{ x: number, y: number }} Point */
@@ -128,14 +128,15 @@ class Disc {
   /**
    * @param {ClusterNode} node
    * @param {Entry | undefined} latest
+   * @param {boolean} isExpected whether that write must still reach the node
    */
-  update(node, latest) {
+  update(node, latest, isExpected) {
     const copy = node.condition === 'running' ? copyOf(node, latest) : undefined;
     const classes = ['node', node.condition];
     if (copy) classes.push('reached');
     if (copy?.written_here) classes.push('origin');
     setAttribute(this.element, 'class', classes.join(' '));
-    const showsWrite = latest && node.condition === 'running';
+    const showsWrite = (copy || isExpected) && node.condition === 'running';
     const state = showsWrite ? arrivalText(copy) || 'not yet' : node.condition.replace('_', ' ');
     show(this.state, state, 'state');
     if (copy?.written_here && copy.id !== this.lastWrite) {
@@ -252,7 +253,7 @@ export class Graph {
     const { nodes, stranger, is_split } = overview;
     byId('graph', SVGElement).classList.toggle('split', is_split);
     for (const [position, disc] of this.discs.entries()) {
-      disc.update(nodes[position], latest);
+      disc.update(nodes[position], latest, isSpreading(overview, latest));
     }
     for (const link of this.links) {
       link.update(overview, latest);

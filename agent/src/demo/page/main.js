@@ -10,7 +10,10 @@ import { caption, familiesText, protocolsText, verdict } from './words.js';
 /** The nodes measure all delays themselves, so this does not affect them. */
 const POLL_INTERVAL_MS = 120;
 const RETRY_INTERVAL_MS = 1000;
-const TIMEOUT_MS = 40_000;
+/** A suspended demo accepts connections, but never responds. */
+const POLL_TIMEOUT_MS = 4000;
+/** Longer than the demo waits for a node's reply. */
+const ACTION_TIMEOUT_MS = 40_000;
 /** Suggested in turn, because rewriting a value changes nothing. They outnumber the nodes. */
 const TASKS = ['backup', 'merge', 'reindex', 'compact', 'upload', 'verify', 'restore'];
 
@@ -22,8 +25,16 @@ const strangerButton = byId('stranger', HTMLButtonElement);
 const verdictLine = byId('verdict', HTMLElement);
 const captionLine = byId('caption', HTMLElement);
 
-/** What the caption is about. */
-let lastAction = { subject: 'write', error: '', wasCutOff: false };
+/**
+ * @typedef {object} Action
+ * @property {string} subject
+ * @property {string} [error]
+ * @property {boolean} [wasCutOff]
+ * @property {number} [shownAtMs] the time of the first overview after it
+ */
+
+/** @type {Action} What the caption is about, unless something has been written since. */
+let lastAction = { subject: 'write' };
 let actionCount = 0;
 /** @type {{ cards: Card[], graph: Graph } | undefined} */
 let picture;
@@ -39,9 +50,9 @@ async function request(path, body) {
     method: body ? 'POST' : 'GET',
     headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
     body: JSON.stringify(body),
-    signal: AbortSignal.timeout(TIMEOUT_MS),
+    signal: AbortSignal.timeout(body ? ACTION_TIMEOUT_MS : POLL_TIMEOUT_MS),
   }).catch(() => {
-    throw new Error('if it has stopped, run “chitchat demo” again');
+    throw new Error('the demo does not respond; if it has stopped, run “chitchat demo” again');
   });
   if (!response.ok) throw new Error((await response.json()).error);
   return response;
@@ -76,6 +87,21 @@ async function act(subject, path, body) {
 function actOnNode(node, action) {
   return act(node, `actions/${node}/${action}`, {});
 }
+
+/**
+ * A double click, or a key that is held down, would repeat an action or undo it.
+ * @param {MouseEvent | KeyboardEvent} event
+ */
+function ignoreRepetition(event) {
+  const isRepetition =
+    event instanceof KeyboardEvent ? event.repeat && event.key === 'Enter' : event.detail > 1;
+  if (!isRepetition) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+addEventListener('click', ignoreRepetition, { capture: true });
+addEventListener('keydown', ignoreRepetition, { capture: true });
 
 byId('write', HTMLFormElement).onsubmit = async event => {
   event.preventDefault();
@@ -138,7 +164,7 @@ function createPicture(names) {
 
 /**
  * @param {Overview} overview
- * @param {typeof lastAction} action
+ * @param {Action} action
  */
 function paint(overview, action) {
   const { nodes, stranger, is_split, is_udp_blocked } = overview;
@@ -157,10 +183,15 @@ function paint(overview, action) {
   show(byId('families', HTMLElement), familiesText(overview), '');
   const { text, tone } = verdict(overview);
   show(verdictLine, text, tone);
-  if (action.error) {
+
+  // Writes also come from the command, and from other tabs.
+  action.shownAtMs ??= overview.now_ms;
+  if (latest && latest.seen_at_ms > action.shownAtMs) {
+    show(captionLine, caption(overview, 'write', false), '');
+  } else if (action.error) {
     show(captionLine, `Not done: ${action.error}.`, 'bad');
   } else {
-    show(captionLine, caption(overview, action.subject, action.wasCutOff), '');
+    show(captionLine, caption(overview, action.subject, action.wasCutOff ?? false), '');
   }
 }
 

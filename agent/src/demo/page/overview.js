@@ -4,6 +4,7 @@
  * @typedef {object} Overview
  * @property {ClusterNode[]} nodes
  * @property {Stranger | null} stranger
+ * @property {number} now_ms
  * @property {boolean} is_split
  * @property {boolean} is_udp_blocked
  * @property {number} distinct_views
@@ -99,6 +100,15 @@ function entries(node) {
 export function latestWrite(overview) {
   const writes = overview.nodes.flatMap(entries).filter(entry => entry.written_here);
   return writes.sort((a, b) => a.seen_at_ms - b.seen_at_ms).at(-1);
+}
+
+/**
+ * Whether a write must still reach all nodes. Without its owner, that is no longer certain.
+ * @param {Overview} overview
+ * @param {Entry | undefined} write
+ */
+export function isSpreading({ nodes }, write) {
+  return nodes.some(node => node.name === write?.owner && isResponsive(node));
 }
 
 /**

@@ -1,10 +1,17 @@
 // Says what the nodes report.
 
 /** @import { ClusterNode, Condition, Entry, Overview, Stranger } from './overview.js' */
-import { addressesOf, copyOf, countLinks, isResponsive, latestWrite } from './overview.js';
+import {
+  addressesOf,
+  copyOf,
+  countLinks,
+  isResponsive,
+  isSpreading,
+  latestWrite,
+} from './overview.js';
 
 /** In characters, so that the caption fits its box. */
-const MAX_QUOTE_LENGTH = 30;
+const MAX_QUOTE_LENGTH = 48;
 /** From this many bytes on, a value shows as its first characters and its size. */
 const LARGE_VALUE = { bytes: 10_000, characters: 4 };
 
@@ -79,7 +86,7 @@ function disagreement(overview) {
   // Broadcasts are no part of a view.
   const latest = latestWrite(overview);
   const reached = responsive.filter(node => copyOf(node, latest)).length;
-  if (reached > 0 && reached < responsive.length)
+  if (isSpreading(overview, latest) && reached < responsive.length)
     return `${reached} of ${responsive.length} nodes have the latest write`;
   return undefined;
 }
@@ -138,7 +145,8 @@ function aboutNetwork(overview) {
  * @param {Entry} write
  * @param {Overview} overview
  */
-function aboutWrite(write, { nodes, is_split }) {
+function aboutWrite(write, overview) {
+  const { nodes, is_split } = overview;
   const letters = [...entryText(write)];
   const quote =
     letters.slice(0, MAX_QUOTE_LENGTH).join('') + (letters.length > MAX_QUOTE_LENGTH ? '…' : '');
@@ -147,7 +155,8 @@ function aboutWrite(write, { nodes, is_split }) {
   const others = nodes.filter(node => node.name !== write.owner && isResponsive(node));
   const delays = others.flatMap(node => copyOf(node, write)?.delay_ms ?? []);
   const noun = others.length === nodes.length - 1 ? 'other node' : 'other running node';
-  if (delays.length === 0) return `${subject} has reached no ${noun} yet.`;
+  if (delays.length === 0)
+    return `${subject} has reached no ${noun}${isSpreading(overview, write) ? ' yet' : ''}.`;
   const time = duration(Math.max(...delays)).replace(' ', '\u00a0');
   if (others.length === 1) return `${subject} reached the ${noun} in ${time}.`;
   if (delays.length === others.length)
