@@ -309,7 +309,7 @@ fn traffic(view: &View) -> Traffic {
     let counters = stats.protocol;
     let mut rejected: BTreeMap<String, u64> = [
         ("malformed messages", counters.rejected_malformed),
-        ("unsupported wire versions", counters.rejected_version),
+        ("unsupported wire versions", counters.no_common_version),
         ("messages from other clusters", counters.rejected_cluster),
         ("unsolicited replies", counters.rejected_unsolicited),
         ("impersonation attempts", counters.rejected_identity),
