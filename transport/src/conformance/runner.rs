@@ -1,6 +1,7 @@
 //! Runs a check as a test, and reports its result.
 
 use std::fmt::Display;
+use std::io::{self, Write as _};
 
 use super::factory::ConformanceFactory;
 use crate::addr::AddressFamily;
@@ -45,7 +46,7 @@ pub fn cannot_run(factory: &impl ConformanceFactory) -> Option<&'static str> {
 /// # Panics
 ///
 /// Panics if the check fails, or the runtime cannot be created.
-#[allow(clippy::panic, clippy::print_stderr, reason = "this is the body of a test")]
+#[allow(clippy::panic, reason = "this is the body of a test")]
 pub fn run_check(name: &str, check: impl Future<Output = Result<Outcome, ConformanceFailure>>) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -53,7 +54,11 @@ pub fn run_check(name: &str, check: impl Future<Output = Result<Outcome, Conform
     };
     match runtime.block_on(check) {
         Ok(Outcome::Passed) => {}
-        Ok(Outcome::Skipped(reason)) => eprintln!("SKIPPED {name}: {reason}"),
+        Ok(Outcome::Skipped(reason)) => {
+            // The test harness would hide the output of `eprintln`. A single write keeps the line
+            // whole among those of other tests.
+            let _ = io::stderr().write_all(format!("SKIPPED {name}: {reason}\n").as_bytes());
+        }
         Err(failure) => panic!("the transport fails {name}: {failure}"),
     }
 }

@@ -43,6 +43,19 @@ impl ConformanceFactory for OverMemory {
     }
 }
 
+/// The test harness shows a skipped check as "ok", and hides what a passing test prints.
+#[test]
+fn a_skipped_check_says_so_without_nocapture() {
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "memory_conforms::on_ipv4::survives_garbage"])
+        .env_remove("RUST_TEST_NOCAPTURE")
+        .output()
+        .unwrap();
+
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.starts_with("SKIPPED survives_garbage: "), "{output:?}");
+}
+
 mod on_ipv4 {
     use super::*;
 
