@@ -37,7 +37,7 @@ use crate::driver::address_checks::AddressChecks;
 use crate::driver::seeds::Resolver;
 use crate::logging;
 use crate::logging::limit::LogLimiter;
-use crate::shared::seeds::{is_about_former_address, observe_report};
+use crate::shared::seeds::{is_routine, observe_report};
 use crate::shared::{Core, Progress, Publication, Shared};
 use crate::system::background::{run_blocking, warn_if_hung};
 use crate::system::link::{Receiver, Receiving, Sender};
@@ -295,7 +295,7 @@ impl Driver {
 
         let joined = self.shared.progress.borrow().joined;
         if let Some(line) = logging::report_line(&report, joined)
-            && !is_about_former_address(&*self.shared.core()?, &report)
+            && !is_routine(&*self.shared.core()?, &report, &self.shared.local_addrs)
             && let Some(suppressed) = self.limiter.allow(line, now)
         {
             let skipped = self.shared.core()?.seeds.skipped_family(&self.shared.local_addrs);

@@ -127,10 +127,7 @@ impl Seeds {
 
     /// Returns the address family that some seeds have, but none of `locals`.
     pub(crate) fn skipped_family(&self, locals: &[SocketAddr]) -> Option<AddressFamily> {
-        let has_socket = |family| {
-            locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
-        };
-        self.families().find(|family| !has_socket(*family))
+        self.families().find(|family| !has_socket(locals, *family))
     }
 
     /// Returns the seeds' address family, if they all have the same and none of `locals` has it.
@@ -195,22 +192,54 @@ pub(crate) fn observe_notice(seeds: &mut Seeds, notice: &OperatorNotice) {
     };
 }
 
+/// Returns whether a report about a seed describes a normal situation, which is not logged.
+pub(crate) fn is_routine(core: &Core, report: &Report, locals: &[SocketAddr]) -> bool {
+    is_about_former_address(core, report) || may_other_family_work(core, report, locals)
+}
+
 /// Returns whether a report only says that a remembered address is unreachable, although the node has
 /// found a peer. That is normal after a restart with new addresses, and needs no warning.
-pub(crate) fn is_about_former_address(core: &Core, report: &Report) -> bool {
+fn is_about_former_address(core: &Core, report: &Report) -> bool {
     let Report::Unreachable { node_id: None, addr, .. } = report else { return false };
     // `live_nodes` includes this node.
     core.seeds.only_remembers(addr) && core.node.snapshot().live_nodes().nth(1).is_some()
 }
 
-/// Makes a seed optional if the transport reports it as unreachable. It is still contacted.
-pub(crate) fn observe_report(core: &mut Core, report: &Report) {
+/// Returns whether a report only says that one address family fails, while a starting node may still
+/// reach its seed over the other. That is normal if either host lacks a family, and needs no warning.
+fn may_other_family_work(core: &Core, report: &Report, locals: &[SocketAddr]) -> bool {
+    let Report::Unreachable { node_id: None, addr, reason } = report else { return false };
+    if !is_conclusive(reason) || core.node.is_synced() {
+        return false;
+    }
+
+    let is_alternative = |other: &SocketAddr| {
+        let family = AddressFamily::of(*other);
+        family != AddressFamily::of(*addr)
+            && has_socket(locals, family)
+            && !core.seeds.unreachable.contains(other)
+    };
+    // A missing route says nothing about one particular seed, so any other seed can replace it.
+    let has_no_route = *reason == UnreachableReason::NetworkUnreachable;
+    let seeds = core.seeds.configured().map(|(_, seed)| &seed.addrs);
+    seeds.filter(|addrs| has_no_route || addrs.contains(addr)).flatten().any(is_alternative)
+}
+
+/// Returns whether this is a response of the network, which waiting would not change.
+fn is_conclusive(reason: &UnreachableReason) -> bool {
     use UnreachableReason::{HostUnreachable, NetworkUnreachable, PortClosed, Prohibited};
 
+    matches!(reason, PortClosed | HostUnreachable | NetworkUnreachable | Prohibited)
+}
+
+fn has_socket(locals: &[SocketAddr], family: AddressFamily) -> bool {
+    locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
+}
+
+/// Makes a seed optional if the transport reports it as unreachable. It is still contacted.
+pub(crate) fn observe_report(core: &mut Core, report: &Report) {
     let Report::Unreachable { addr, reason, .. } = report else { return };
-    let is_conclusive =
-        matches!(reason, PortClosed | HostUnreachable | NetworkUnreachable | Prohibited);
-    if !is_conclusive || core.node.is_synced() {
+    if !is_conclusive(reason) || core.node.is_synced() {
         return;
     }
 

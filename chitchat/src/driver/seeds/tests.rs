@@ -285,6 +285,33 @@ async fn the_warning_about_an_unreachable_seed_mentions_the_skipped_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_seed_with_both_families_is_reported_only_if_both_fail() {
+    let log = Log::start("chitchat", Level::INFO);
+    let ipv6 = |host| SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, host], 7280));
+    let record = Record { addrs: vec![addr(1), ipv6(1)], delay: Duration::ZERO };
+    RECORDS.with_borrow_mut(|records| records.insert(NAME, record));
+
+    for seed_addr in [Some(addr(1)), Some(ipv6(1)), None] {
+        // An address without a listener is reported before the other one has replied.
+        let network = MemoryNetwork::new(1);
+        let spawn = async |builder: crate::ChitchatConfigBuilder| {
+            let config = builder.tokio_clock().random_seed(1).build().unwrap();
+            crate::spawn(config, network.transport()).await.unwrap()
+        };
+        let seed = ChitchatConfig::builder("test", "seed").listen([seed_addr.unwrap_or(addr(9))]);
+        let _seed = spawn(seed).await;
+        let node = ChitchatConfig::builder("test", "node").listen([addr(2), ipv6(2)]);
+        let node = spawn(node.seeds([NAME])).await;
+        sleep(seconds(2)).await;
+
+        let lines = log.take();
+        let has_warned = lines.iter().any(|(_, line)| line.contains("is unreachable"));
+        assert_eq!(live(&node) == 2, seed_addr.is_some());
+        assert_eq!(has_warned, seed_addr.is_none(), "{seed_addr:?}: {lines:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_node_without_peers_warns_about_a_remembered_address() {
     let log = Log::start("chitchat", Level::INFO);
     let [peer, absent, remembered] = [1, 8, 9].map(|host| addr(host).to_string());
