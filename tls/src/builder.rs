@@ -160,7 +160,8 @@ impl TlsConfigBuilder {
     ///
     /// From then on, [`Expiring`](crate::CredentialsEvent::Expiring) is reported daily.
     ///
-    /// Default: a third of the certificate's lifetime, but at most 30 days.
+    /// Default: 8 % of the certificate's lifetime, between one and four weeks, but at most a quarter
+    /// of it. A timely renewal, such as cert-manager's, comes before that.
     pub fn warn_before_expiry(mut self, before: Duration) -> Self {
         self.warn_before_expiry = Some(before);
         self

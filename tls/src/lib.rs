@@ -138,6 +138,7 @@ pub mod __internal {
     #[cfg(feature = "__fuzzing")]
     pub use crate::fuzzing::{claimed_san, named_node, uri_sans};
     pub use crate::read::read_certificates;
+    pub use crate::reload::reminder::renewal_margin;
 }
 
 pub use builder::TlsConfigBuilder;

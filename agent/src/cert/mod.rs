@@ -29,8 +29,6 @@ enum CertCommand {
     Show(show::ShowArgs),
 }
 
-pub(crate) use show::lifetime;
-
 pub(crate) fn run(args: &CertArgs) -> Result<(), Failure> {
     match &args.command {
         CertCommand::Ca(args) => issue::make_ca(args),

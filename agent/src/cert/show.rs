@@ -84,15 +84,6 @@ pub(super) fn run(args: &ShowArgs) -> Result<(), Failure> {
     }
 }
 
-/// The total validity of the certificate in a file. `None` if it cannot be read.
-pub(crate) fn lifetime(file: &Path) -> Option<Duration> {
-    let chain = certificates(file).ok()?;
-    let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
-    let validity = certificate.validity();
-    let seconds = validity.not_after.timestamp() - validity.not_before.timestamp();
-    Some(Duration::from_secs(u64::try_from(seconds).ok()?))
-}
-
 /// Returns at least one certificate.
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
     chitchat::tls::__internal::read_certificates(file).map_err(Failure::usage)

@@ -3,14 +3,14 @@
 use std::fs::Metadata;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
+
+use chitchat::tls::__internal::renewal_margin;
 
 use super::{Findings, Level, blocking};
 use crate::config::{Config, StateDir, TlsFiles};
 use crate::output::brief;
 use crate::ownership;
-
-const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
 /// The process that runs the checks. The command may run as another user than the agent.
 #[derive(Clone, Copy)]
@@ -100,11 +100,12 @@ fn examine_state(config: &Config, findings: &mut Findings) {
 }
 
 fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Findings) {
-    let bound = files
-        .load()
-        .and_then(|tls| tls.bind(config.node.cluster_id(), config.node.node_id()).map(|_| tls));
-    let tls = match bound {
-        Ok(tls) => tls,
+    let bound = files.load().and_then(|tls| {
+        let node = tls.bind(config.node.cluster_id(), config.node.node_id())?;
+        Ok((tls, node.current()))
+    });
+    let (tls, credentials) = match bound {
+        Ok(bound) => bound,
         Err(error) => return findings.add(Level::Fault, "certificate", error),
     };
     for warning in tls.warnings() {
@@ -113,10 +114,11 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
     let Some(cert) = &files.cert else {
         return findings.add(Level::Good, "certificate", "from a shared secret; it never expires");
     };
-    let left = tls.not_after().duration_since(SystemTime::now()).unwrap_or_default();
-    let lifetime = crate::cert::lifetime(cert).unwrap_or(Duration::MAX);
+    let left = credentials.not_after().duration_since(SystemTime::now()).unwrap_or_default();
+    let lifetime =
+        credentials.not_after().duration_since(credentials.not_before()).unwrap_or_default();
     let left_in_words = brief(left);
-    if left < warn_before(lifetime) {
+    if left < renewal_margin(lifetime) {
         let text = format!(
             "{} expires in {left_in_words}; replace the file (no restart is needed)",
             cert.display()
@@ -125,11 +127,4 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
     } else {
         findings.add(Level::Good, "certificate", format!("valid for {left_in_words}"));
     }
-}
-
-/// Returns how long before its expiry a certificate should have been renewed.
-///
-/// This matches the alert `ChitchatCertificateNotRenewed`, whose rule explains the numbers.
-fn warn_before(lifetime: Duration) -> Duration {
-    (lifetime / 100 * 8).clamp(WEEK, WEEK * 4).min(lifetime / 4)
 }

@@ -11,18 +11,20 @@ use crate::node::CredentialsEvent;
 use crate::verify::x509::Validity;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// By default, warnings start at most this long before expiry. A month leaves time to renew by
-/// hand. Without this cap, a certificate for a year would cause daily warnings for four months.
-const MAX_WARN_BEFORE: Duration = DAY.saturating_mul(30);
+const WEEK: Duration = DAY.saturating_mul(7);
+
+/// Returns how long before its expiry a certificate with this lifetime should have been renewed.
+///
+/// This matches the alert `ChitchatCertificateNotRenewed`, whose rule explains the numbers.
+#[must_use]
+pub fn renewal_margin(lifetime: Duration) -> Duration {
+    (lifetime / 100 * 8).clamp(WEEK, WEEK * 4).min(lifetime / 4)
+}
 
 /// Returns how long before expiry warnings start. `setting` overrides the default.
 fn warn_before(validity: Validity, setting: Option<Duration>) -> Duration {
-    setting.unwrap_or_else(|| {
-        let lifetime =
-            validity.not_after.duration_since(validity.not_before).unwrap_or(Duration::ZERO);
-        // A fixed time would warn about a short-lived certificate from the moment it is issued.
-        (lifetime / 3).min(MAX_WARN_BEFORE)
-    })
+    let lifetime = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
+    setting.unwrap_or_else(|| renewal_margin(lifetime))
 }
 
 /// Warns before a certificate expires, then daily, and once more when it has expired.
@@ -133,11 +135,11 @@ mod tests {
         let mut watch = ExpiryWatch::new(validity(0, 365), None);
         let second = Duration::from_secs(1);
         assert!(!watch.due(at(0)));
-        assert!(!watch.due(at(335) - second));
-        assert!(watch.due(at(335)), "30 days before");
-        assert!(!watch.due(at(335) + second));
-        assert!(!watch.due(at(336) - second));
-        assert!(watch.due(at(336)));
+        assert!(!watch.due(at(337) - second));
+        assert!(watch.due(at(337)), "28 days before");
+        assert!(!watch.due(at(337) + second));
+        assert!(!watch.due(at(338) - second));
+        assert!(watch.due(at(338)));
         assert!(watch.due(at(364) + DAY / 2), "whenever the next look is");
         assert!(!watch.due(at(365) - second));
         assert!(watch.due(at(365)), "expired");
@@ -146,13 +148,22 @@ mod tests {
     }
 
     #[test]
-    fn short_lived_certificates_are_warned_of_after_two_thirds() {
-        let mut watch = ExpiryWatch::new(validity(0, 3), None);
-        assert!(!watch.due(at(1)));
-        assert!(watch.due(at(2)));
+    fn short_lived_certificates_are_warned_of_after_three_quarters() {
+        let mut watch = ExpiryWatch::new(validity(0, 4), None);
+        assert!(!watch.due(at(2)));
+        assert!(watch.due(at(3)));
         let mut set = ExpiryWatch::new(validity(0, 3), Some(DAY / 2));
         assert!(!set.due(at(2)));
         assert!(set.due(at(3) - DAY / 2));
+    }
+
+    #[test]
+    fn a_timely_renewal_comes_before_the_first_warning() {
+        // cert-manager renews after two thirds, and other issuers 30 days before expiry.
+        for (lifetime, renewed_on) in [(3, 2), (90, 60), (365, 335)] {
+            let mut watch = ExpiryWatch::new(validity(0, lifetime), None);
+            assert!(!watch.due(at(renewed_on) + DAY / 24), "{lifetime} days");
+        }
     }
 
     #[test]
