@@ -138,7 +138,9 @@ impl TlsConfig {
     }
 
     pub(crate) fn new(settings: Settings, source: Source) -> Result<TlsConfig, TlsError> {
-        let (loaded, digest) = load(&source, &settings)?;
+        let contents = source.read()?;
+        let digest = contents.digest(settings.suite.common.hash_provider);
+        let loaded = Loaded::new(contents.parse()?, &settings)?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
@@ -158,7 +160,7 @@ impl TlsConfig {
     ///
     /// They are applied atomically to all clones of this configuration. Other processes must reload
     /// their own. New connections use the new credentials, and the built-in transports verify the
-    /// peers of open connections again.
+    /// peers of open connections again. If nothing has changed, that is only logged.
     ///
     /// This method blocks while it reads the files.
     ///
@@ -358,7 +360,14 @@ impl ConfigInner {
 
     /// Checks new credentials for all bound nodes, and applies them to all or none.
     fn replace(&self, state: &mut State, source: Source, switch: Switch) -> Result<(), TlsError> {
-        let (mut loaded, digest) = load(&source, &self.settings)?;
+        let contents = source.read()?;
+        let digest = contents.digest(self.settings.suite.common.hash_provider);
+        if source == state.source && digest == state.digest {
+            log_unchanged(&source);
+            return Ok(());
+        }
+
+        let mut loaded = Loaded::new(contents.parse()?, &self.settings)?;
         let previous = self.current();
         loaded.continue_from(&previous)?;
         let is_same_certificate = loaded.leaf_epoch == previous.leaf_epoch;
@@ -397,11 +406,18 @@ impl ConfigInner {
     }
 }
 
-/// Loads the credentials from a source, and returns them with the digest of its files.
-fn load(source: &Source, settings: &Settings) -> Result<(Loaded, Vec<u8>), TlsError> {
-    let contents = source.read()?;
-    let digest = contents.digest(settings.suite.common.hash_provider);
-    Ok((Loaded::new(contents.parse()?, settings)?, digest))
+/// Logs that a reload has found nothing new, and names the files that may hide an update.
+fn log_unchanged(source: &Source) {
+    let mounted = source.mounted_files();
+    if mounted.is_empty() {
+        tracing::info!("credentials are unchanged");
+    } else {
+        tracing::warn!(
+            ?mounted,
+            "credentials are unchanged, but a file that is mounted on its own keeps its content \
+             when the host replaces it; mount its directory instead"
+        );
+    }
 }
 
 /// Checks this node's certificate as peers will, in both roles, because a node dials and listens.

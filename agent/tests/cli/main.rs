@@ -36,6 +36,8 @@ mod leaks;
 mod leave;
 mod log;
 mod memory_limit;
+#[cfg(target_os = "linux")]
+mod mounts;
 mod node;
 mod permissions;
 mod pipes;

@@ -1,4 +1,4 @@
-//! Platform-specific code: pipes and file permissions.
+//! Platform-specific code: pipes, mounts and file permissions.
 
 #![cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has pipes and modes"))]
 
@@ -19,6 +19,28 @@ pub(crate) fn read_repeatably(
         return pipe.read_once(read);
     }
     read()
+}
+
+/// A file that is a mount point, as in a container. It keeps its content if the host replaces the
+/// original by renaming.
+pub(crate) struct FileMount {
+    /// Whether the original no longer exists.
+    pub(crate) is_replaced: bool,
+}
+
+/// Returns the mount of this file, if it is mounted on its own. Only Linux 5.8 and later can tell.
+#[cfg(target_os = "linux")]
+pub(crate) fn file_mount(path: &Path) -> Option<FileMount> {
+    use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+
+    let file = statx(CWD, path, AtFlags::empty(), StatxFlags::NLINK).ok()?;
+    let is_mount = file.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
+    is_mount.then_some(FileMount { is_replaced: file.stx_nlink == 0 })
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn file_mount(_path: &Path) -> Option<FileMount> {
+    None
 }
 
 /// Creates a file with a Unix mode. Elsewhere, the file inherits the permissions of its directory.

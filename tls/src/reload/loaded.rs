@@ -22,7 +22,7 @@ use crate::verify::x509::Validity;
 
 /// One version of the credentials, shared by all nodes that use the same `TlsConfig`.
 pub(crate) struct Loaded {
-    /// The number of reloads before this version.
+    /// The number of versions before this one.
     pub(crate) epoch: u64,
     /// How many of them changed `identity`.
     pub(crate) leaf_epoch: u64,

@@ -5,6 +5,7 @@ use std::fmt;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 /// A node's keys, certificates and trusted CAs, in DER.
+#[derive(PartialEq, Eq)]
 pub struct TlsMaterial {
     pub(crate) trust_anchors: Vec<CertificateDer<'static>>,
     pub(crate) chain: Vec<CertificateDer<'static>>,

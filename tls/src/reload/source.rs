@@ -10,12 +10,13 @@ use rustls::crypto::hash::Hash;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::error::TlsError;
+use crate::platform::file_mount;
 use crate::read::{self, Items, MAX_FILE_MIB, MAX_LIST_FILE_MIB};
 use crate::reload::material::TlsMaterial;
 use crate::secret::{self, ParsedSecrets, SharedSecret};
 
 /// Where the credentials and certificate revocation lists (CRLs) come from.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Source {
     pub(crate) identity: IdentitySource,
     pub(crate) secrets: SecretSource,
@@ -24,7 +25,7 @@ pub(crate) struct Source {
 }
 
 /// Where the trusted CAs and the node's own certificate come from.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) enum IdentitySource {
     #[default]
     None,
@@ -40,7 +41,7 @@ pub(crate) enum IdentitySource {
 }
 
 /// Where the shared secrets come from.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) enum SecretSource {
     #[default]
     None,
@@ -80,10 +81,34 @@ impl IdentitySource {
 }
 
 impl Source {
+    fn files(&self) -> impl Iterator<Item = &Path> {
+        let secret_file = match &self.secrets {
+            SecretSource::File(path) => Some(path),
+            SecretSource::None | SecretSource::Text(_) => None,
+        };
+        let others = self.crl_files.iter().chain(secret_file).map(PathBuf::as_path);
+        self.identity.files().into_iter().chain(others)
+    }
+
     pub(crate) fn has_files(&self) -> bool {
-        !self.identity.files().is_empty()
-            || !self.crl_files.is_empty()
-            || matches!(self.secrets, SecretSource::File(_))
+        self.files().next().is_some()
+    }
+
+    /// Returns the files that are mounted on their own, and so can miss an update on the host.
+    pub(crate) fn mounted_files(&self) -> BTreeSet<&Path> {
+        self.files().filter(|path| file_mount(path).is_some()).collect()
+    }
+
+    /// Returns a warning for each mounted file that has certainly missed an update.
+    fn replaced_mount_warnings(&self) -> impl Iterator<Item = String> {
+        let is_replaced = |path: &&Path| file_mount(path).is_some_and(|mount| mount.is_replaced);
+        self.files().filter(is_replaced).map(|path| {
+            format!(
+                "{} is mounted as a single file, which the host has replaced or deleted; mount its \
+                 directory instead",
+                path.display()
+            )
+        })
     }
 
     /// Reads all files without checking them.
@@ -154,6 +179,7 @@ impl Contents<'_> {
             parsed.appended_crls.extend(lists.map(|list| (path.to_owned(), list)));
         }
         parsed.warnings.extend(files.items.values().flat_map(Items::warnings));
+        parsed.warnings.extend(source.replaced_mount_warnings());
 
         let ParsedSecrets { secrets, warnings } = match &source.secrets {
             SecretSource::None => ParsedSecrets::default(),

@@ -43,7 +43,7 @@ pub(crate) fn remedy(reason: &str) -> &'static str {
 }
 
 /// The valid secrets in a text, and warnings about suspicious ones.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ParsedSecrets {
     pub(crate) secrets: Vec<SharedSecret>,
     pub(crate) warnings: Vec<String>,

@@ -74,21 +74,38 @@ fn only_our_own_chain_or_key_changes_the_leaf_epoch() {
     let config = disk.config();
     let node = config.bind("c", "us").unwrap();
     config.reload().unwrap();
-    assert_eq!(epochs(&node), (1, 0), "nothing has changed");
+    assert_eq!(epochs(&node), (0, 0), "nothing has changed");
     let other = ca();
     let both = format!("{}{}", disk.ca.certificate_pem(), other.certificate_pem());
     fs::write(&disk.files.ca, both).unwrap();
     config.reload().unwrap();
-    assert_eq!(epochs(&node), (2, 0), "one more CA");
+    assert_eq!(epochs(&node), (1, 0), "one more CA");
     let peer = other.issue("peer").unwrap();
     assert!(node.current().authorize(peer.chain(), PeerRole::Dialler, now(), None).is_ok());
     disk.issue(IssueOptions::new("us"));
     config.reload().unwrap();
-    assert_eq!(epochs(&node), (3, 1));
+    assert_eq!(epochs(&node), (2, 1));
     assert!(
         node.current().authorize(peer.chain(), PeerRole::Dialler, now(), None).is_err(),
         "issuing wrote the first CA alone"
     );
+}
+
+#[test]
+fn credentials_that_have_not_changed_are_not_announced_as_new() {
+    let disk = OnDisk::new();
+    let (from_files, material) = (disk.config(), disk.ca.issue("us").unwrap());
+    let from_memory = material.tls_config().unwrap();
+    let secret = TlsConfig::builder().secret(chitchat_tls::generate_secret().unwrap());
+    let from_secret = secret.clone().build().unwrap();
+    let nodes = [&from_files, &from_memory, &from_secret].map(|tls| tls.bind("c", "us").unwrap());
+
+    from_files.reload().unwrap();
+    from_files.reconfigure(disk.builder()).unwrap();
+    from_memory.update(material.material()).unwrap();
+    from_secret.reconfigure(secret).unwrap();
+
+    assert_eq!(nodes.map(|node| epochs(&node)), [(0, 0); 3]);
 }
 
 #[test]
@@ -128,7 +145,7 @@ fn a_reload_that_fails_changes_nothing() {
     let forged = ca().revoke(&[]).unwrap().pem().replace("CRL", "CRT");
     fails(&|| fs::write(disk.crl_file(), &forged).unwrap(), "BEGIN X509 CRL");
     config.reload().unwrap();
-    assert_eq!(epochs(&node), (1, 0));
+    assert_eq!(epochs(&node), (0, 0), "the files are as before");
 }
 
 #[test]
