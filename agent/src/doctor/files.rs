@@ -1,11 +1,12 @@
 //! Checks the certificate and key files, and the state folder.
 
 use std::fs::Metadata;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::SystemTime;
 
 use chitchat::tls::__internal::renewal_margin;
+use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::{Findings, Level, blocking};
 use crate::config::{Config, StateDir, TlsFiles};
@@ -75,6 +76,12 @@ fn examine_credentials(config: &Config, examiner: Examiner, findings: &mut Findi
 
 /// How to take a file away from other users, without locking out the agent.
 fn how_to_protect(path: &Path, file: &Metadata, examiner: Examiner) -> String {
+    if is_on_read_only_volume(path, file) {
+        return "it is on a read-only volume, so set that volume's mode to 0440 and its group to the \
+                agent's (in Kubernetes, `defaultMode` and `fsGroup`), or change the file on the host"
+            .to_owned();
+    }
+
     let path = path.display();
     let chmod = format!("chmod o-rwx {path}");
     match examiner {
@@ -85,6 +92,13 @@ fn how_to_protect(path: &Path, file: &Metadata, examiner: Examiner) -> String {
         Examiner::Agent => format!("run `{chmod}`"),
         Examiner::Command => format!("make sure that the agent's user owns it, and run `{chmod}`"),
     }
+}
+
+/// The root file system does not count, because systemd makes it read-only for the service alone.
+fn is_on_read_only_volume(path: &Path, file: &Metadata) -> bool {
+    let is_read_only =
+        statvfs(path).is_ok_and(|volume| volume.f_flag.contains(StatVfsMountFlags::RDONLY));
+    is_read_only && Path::new("/").metadata().is_ok_and(|root| root.dev() != file.dev())
 }
 
 fn examine_state(config: &Config, findings: &mut Findings) {

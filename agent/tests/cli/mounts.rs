@@ -67,3 +67,13 @@ fn the_doctor_finds_a_mounted_file_that_the_host_has_replaced() {
     let found = doctor("cp secret next; mv next secret");
     assert!(found.contains("mount its directory"), "{found}");
 }
+
+#[test]
+fn the_doctor_names_the_mode_of_a_read_only_volume() {
+    let Some(host) = host() else { return };
+    let script = r#"mount -t tmpfs none volume; cp secret volume; chmod 644 volume/secret
+        mount -o remount,bind,ro volume; "$0" doctor --config chitchat.toml"#;
+
+    let found = run(&mut with_own_mounts(host.path(), script)).out;
+    assert!(found.contains("`defaultMode`") && !found.contains("chmod"), "{found}");
+}
