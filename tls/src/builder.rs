@@ -228,3 +228,9 @@ impl TlsConfigBuilder {
         Ok((settings, self.source))
     }
 }
+
+/// Returns the warnings about the files of `builder`, even if their credentials cannot be used.
+#[must_use]
+pub fn file_warnings(builder: &TlsConfigBuilder) -> Vec<String> {
+    builder.source.file_warnings().into_iter().collect()
+}

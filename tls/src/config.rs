@@ -20,7 +20,7 @@ use crate::name::segment::MAX_ID_LEN;
 use crate::node::NodeTls;
 use crate::reload::loaded::Loaded;
 use crate::reload::material::TlsMaterial;
-use crate::reload::source::{IdentitySource, Source};
+use crate::reload::source::{IdentitySource, Parsed, Source};
 use crate::settings::Settings;
 use crate::time_text::Utc;
 use crate::verify::chain::imminent_start;
@@ -140,7 +140,8 @@ impl TlsConfig {
     pub(crate) fn new(settings: Settings, source: Source) -> Result<TlsConfig, TlsError> {
         let contents = source.read()?;
         let digest = contents.digest(settings.suite.common.hash_provider);
-        let loaded = Loaded::new(contents.parse()?, &settings)?;
+        let loaded = Loaded::new(contents.parse()?, &settings)
+            .inspect_err(|_| log_file_warnings(&source))?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
@@ -358,7 +359,7 @@ impl ConfigInner {
         self.replace(&mut state, source, switch)
     }
 
-    /// Checks new credentials for all bound nodes, and applies them to all or none.
+    /// Reads a source, and switches to its credentials unless they are the current ones.
     fn replace(&self, state: &mut State, source: Source, switch: Switch) -> Result<(), TlsError> {
         let contents = source.read()?;
         let digest = contents.digest(self.settings.suite.common.hash_provider);
@@ -367,7 +368,25 @@ impl ConfigInner {
             return Ok(());
         }
 
-        let mut loaded = Loaded::new(contents.parse()?, &self.settings)?;
+        let parsed = contents.parse()?;
+        self.apply(state, source.clone(), parsed, digest, switch).inspect_err(|_| {
+            // The file watcher retries every few seconds, and would repeat them each time.
+            if switch == Switch::Now {
+                log_file_warnings(&source);
+            }
+        })
+    }
+
+    /// Checks new credentials for all bound nodes, and applies them to all or none.
+    fn apply(
+        &self,
+        state: &mut State,
+        source: Source,
+        parsed: Parsed,
+        digest: Vec<u8>,
+        switch: Switch,
+    ) -> Result<(), TlsError> {
+        let mut loaded = Loaded::new(parsed, &self.settings)?;
         let previous = self.current();
         loaded.continue_from(&previous)?;
         let is_same_certificate = loaded.leaf_epoch == previous.leaf_epoch;
@@ -403,6 +422,12 @@ impl ConfigInner {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
         self.epochs.send_replace(epoch);
         Ok(())
+    }
+}
+
+fn log_file_warnings(source: &Source) {
+    for warning in source.file_warnings() {
+        tracing::warn!("{warning}");
     }
 }
 

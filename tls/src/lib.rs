@@ -135,6 +135,7 @@ mod verify;
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
+    pub use crate::builder::file_warnings;
     #[cfg(feature = "__fuzzing")]
     pub use crate::fuzzing::{claimed_san, named_node, uri_sans};
     pub use crate::read::read_certificates;

@@ -16,16 +16,16 @@ struct Row<'a> {
 }
 
 pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
-    for warning in config.warnings.iter().chain(&credentials::check(config)?) {
-        output::notice(&format!("warning: {warning}"));
-    }
+    let warn = |warning: String| output::notice(&format!("warning: {warning}"));
+    config.warnings.iter().cloned().for_each(warn);
+    credentials::check(config, warn)?;
     if let Some(warning) = crate::state::check(config)? {
-        output::notice(&format!("warning: {warning}"));
+        warn(warning);
     }
     // These are not among `config.warnings`, because a starting node logs them itself.
     let value_limit = value_limit_warning(config.node.protocol(), config.transport.link_limits());
     for warning in value_limit.into_iter().chain(address_warnings(&config.node, false)) {
-        output::notice(&format!("warning: {warning}"));
+        warn(warning);
     }
 
     let rows = rows(config);

@@ -25,14 +25,14 @@ impl Credentials {
     }
 }
 
-/// Checks the credentials as a start would, and returns its warnings.
-pub(super) fn check(config: &Config) -> Result<Vec<String>, ConfigError> {
-    let Some(files) = config.transport.tls() else {
-        return Ok(unused(config).into_iter().collect());
-    };
-    let tls = files.load()?;
-    tls.bind(config.node.cluster_id(), config.node.node_id())?;
-    Ok(tls.warnings())
+/// Checks the credentials as a start would, and passes on its warnings.
+pub(super) fn check(config: &Config, warn: impl FnMut(String)) -> Result<(), ConfigError> {
+    if let Some(files) = config.transport.tls() {
+        files.check(&config.node, warn)?;
+    } else {
+        unused(config).into_iter().for_each(warn);
+    }
+    Ok(())
 }
 
 /// A warning if the configuration has credentials that its transport ignores.

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use chitchat::tls::{TlsConfig, TlsConfigBuilder, TlsError};
+use chitchat::ChitchatConfig;
+use chitchat::tls::__internal::file_warnings;
+use chitchat::tls::{NodeTls, TlsConfig, TlsConfigBuilder, TlsError};
 use rustix::fs::Access;
 
 use super::{ConfigError, Origin, Values, boolean, text};
@@ -80,6 +82,24 @@ impl TlsFiles {
 
     pub(crate) fn load(&self) -> Result<TlsConfig, TlsError> {
         self.builder().build().map_err(|error| self.explain(error))
+    }
+
+    /// Checks the credentials as the start of `node` would. Warnings are passed on even if that
+    /// fails, because they often name the cause.
+    pub(crate) fn check(
+        &self,
+        node: &ChitchatConfig,
+        warn: impl FnMut(String),
+    ) -> Result<NodeTls, TlsError> {
+        let (warnings, bound) = match self.load() {
+            Ok(tls) => {
+                let bound = tls.bind(node.cluster_id(), node.node_id());
+                (tls.warnings(), bound)
+            }
+            Err(error) => (file_warnings(&self.builder), Err(error)),
+        };
+        warnings.into_iter().for_each(warn);
+        bound
     }
 
     /// Replaces the credentials of a running node with these.

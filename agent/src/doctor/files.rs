@@ -114,17 +114,11 @@ fn examine_state(config: &Config, findings: &mut Findings) {
 }
 
 fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Findings) {
-    let bound = files.load().and_then(|tls| {
-        let node = tls.bind(config.node.cluster_id(), config.node.node_id())?;
-        Ok((tls, node.current()))
-    });
-    let (tls, credentials) = match bound {
-        Ok(bound) => bound,
+    let warn = |warning| findings.add(Level::Warning, "certificate", warning);
+    let credentials = match files.check(&config.node, warn) {
+        Ok(node) => node.current(),
         Err(error) => return findings.add(Level::Fault, "certificate", error),
     };
-    for warning in tls.warnings() {
-        findings.add(Level::Warning, "certificate", warning);
-    }
     let Some(cert) = &files.cert else {
         return findings.add(Level::Good, "certificate", "from a shared secret; it never expires");
     };

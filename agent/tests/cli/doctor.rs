@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::ChitchatConfig;
-use chitchat::tls::{ClusterCa, IssueOptions};
+use chitchat::tls::{CaOptions, ClusterCa, IssueOptions};
 use chitchat::udp::PlainUdpTransport;
 use chitchat_test_support::wait::{holds_eventually, until};
 use serde_json::Value;
@@ -55,6 +55,33 @@ fn the_log_the_check_and_the_doctor_warn_about_a_node_in_the_ca_file() {
     let checked = run(chitchat(["agent", "--check", "--config"]).arg(&config));
     assert!(checked.code == Some(0) && checked.err.contains(WARNING), "{checked:?}");
     Running::start(chitchat(["agent", "--config"]).arg(&config)).log_line(WARNING);
+}
+
+#[test]
+fn the_log_the_check_and_the_doctor_name_a_skipped_section_despite_an_error() {
+    const WARNING: &str = "which is not used";
+    let root = ClusterCa::generate("test").expect("a CA");
+    let intermediate = root.intermediate(CaOptions::default()).expect("an intermediate CA");
+    let issued = intermediate.issue("a").expect("a certificate");
+
+    // Without the first section the key does not match, and without the second the chain has a gap.
+    for (skipped, error) in [(0, "does not belong"), (1, "not issued by")] {
+        let host = Host::new("listen = '127.0.0.1:0'", IssueOptions::new("a"));
+        let files = issued.write_pem_files(host.path()).expect("written");
+        let sections = issued.chain_pem().split_inclusive("-----END CERTIFICATE-----");
+        let mut sections: Vec<_> = sections.map(str::to_owned).collect();
+        sections[skipped] = sections[skipped].replace("CERTIFICATE", "TRUSTED CERTIFICATE");
+        std::fs::write(files.cert, sections.concat()).expect("written");
+
+        let config = host.path().join("chitchat.toml");
+        let checked = run(chitchat(["agent", "--check", "--config"]).arg(&config));
+        let started = run(chitchat(["agent", "--config"]).arg(&config));
+        for text in [checked.err, started.err] {
+            let (before, _) = text.split_once(error).unwrap_or_else(|| panic!("{text}"));
+            assert!(before.contains(WARNING), "{text}");
+        }
+        assert_found(&host.findings(), &["warning certificate", WARNING]);
+    }
 }
 
 #[test]

@@ -111,6 +111,14 @@ impl Source {
         })
     }
 
+    /// Returns the warnings that reading alone gives, such as those about skipped sections.
+    ///
+    /// They often explain why the credentials cannot be used.
+    pub(crate) fn file_warnings(&self) -> BTreeSet<String> {
+        let parsed = self.read().and_then(|contents| contents.parse());
+        parsed.map(|parsed| parsed.warnings).unwrap_or_default()
+    }
+
     /// Reads all files without checking them.
     pub(crate) fn read(&self) -> Result<Contents<'_>, TlsError> {
         let mut files = BTreeMap::new();
