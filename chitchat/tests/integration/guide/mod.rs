@@ -14,9 +14,8 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder};
 use chitchat::{Batch, ChitchatHandle, Event};
 use chitchat_test_support::size::quick_or_full;
-use futures_util::future::poll_immediate;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use index::Owners;
 
@@ -111,10 +110,10 @@ fn checked_index(node: ChitchatHandle) -> (impl Future<Output = ()>, Record<usiz
     (task, checks)
 }
 
-/// Runs `task` only once per `pause`.
+/// Runs `task` only for a moment between pauses.
 async fn lagging(task: impl Future<Output = ()>, pause: Duration) {
     let mut task = pin!(task);
-    while poll_immediate(&mut task).await.is_none() {
+    while timeout(Duration::from_millis(1), &mut task).await.is_err() {
         sleep(pause).await;
     }
 }
