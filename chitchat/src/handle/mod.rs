@@ -342,6 +342,7 @@ impl ChitchatHandle {
     /// node.replace_prefix("shard/", [("shard/1", "ready"), ("shard/2", "ready")])?;
     /// let changed = node.replace_prefix("shard/", [("shard/2", "ready"), ("shard/3", "new")])?;
     /// assert_eq!(changed, 2); // 1 is deleted, 3 is set
+    /// node.replace_prefix("shard/", Vec::<(String, String)>::new())?; // deletes all of them
     /// # Ok(())
     /// # }
     /// ```
@@ -521,6 +522,10 @@ impl ChitchatHandle {
     /// [`Event::Joined`](crate::Event::Joined), even if it set them after starting. A batch is
     /// reported as one event per key.
     ///
+    /// Changes to keys can make a slow reader miss events about members. To follow only those, compare
+    /// the snapshots of a [`live_nodes_watcher`](Self::live_nodes_watcher) with
+    /// [`diff_members`](crate::protocol::diff_members).
+    ///
     /// ```
     /// use chitchat::Event;
     /// # #[tokio::main(flavor = "current_thread")]
@@ -557,9 +562,9 @@ impl ChitchatHandle {
     /// Subscribes to changes of the keys that start with `prefix`, on all nodes.
     ///
     /// This includes the node's own keys. Only future changes are reported, unless you call
-    /// [`with_existing`](PrefixSubscription::with_existing). A slow reader may get outdated values
-    /// before the latest ones. See [`PrefixSubscription`] for that, and for how joining and dead
-    /// nodes affect it.
+    /// [`with_existing`](PrefixSubscription::with_existing). Dead nodes keep their keys, unless you
+    /// call [`live_only`](PrefixSubscription::live_only). A slow reader may get outdated values
+    /// before the latest ones; see [`PrefixSubscription`].
     ///
     /// ```
     /// use chitchat::KeyEvent;

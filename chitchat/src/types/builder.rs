@@ -195,7 +195,8 @@ impl ChitchatConfigBuilder {
     /// Limits how long a fast writer or a busy node holds back changes before pushing them.
     ///
     /// Without a limit, a node under heavy load stops pushing and relies on gossip rounds. At twice
-    /// `push_delay` or less, it keeps pushing under any load, at the cost of more traffic.
+    /// `push_delay` or less, it keeps pushing within its
+    /// [byte budget](Self::push_bytes_per_second), at the cost of more traffic.
     ///
     /// Default: unlimited. Minimum: [`push_delay`](Self::push_delay).
     pub fn max_push_delay(mut self, delay: Duration) -> Self {
