@@ -27,22 +27,35 @@ pub struct Origin {
     pub path: Path,
     /// The peer's node id, if the transport has verified it.
     pub peer: Option<NodeId>,
+    /// What else the transport reports about the path.
+    pub info: PathInfo,
 }
 
 impl Origin {
+    /// Creates an origin with the default [`PathInfo`].
+    pub fn new(path: Path, peer: Option<NodeId>) -> Origin {
+        Origin { path, peer, info: PathInfo::default() }
+    }
+
     /// Creates the origin of a message whose sender the transport has not authenticated.
     pub fn unverified(remote: SocketAddr, handle: u64) -> Origin {
-        Origin { path: Path { remote, handle }, peer: None }
+        Origin::new(Path { remote, handle }, None)
     }
 }
 
-/// What the transport reports about the path of a message. Not part of the API.
+/// What the transport reports about the path of a message.
 ///
 /// The default describes a transport that reports nothing, such as plain UDP.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct PathInfo {
     /// Small messages overtake large ones, so gossip does not wait behind bulk data.
+    ///
+    /// That is the case on a QUIC connection with a stream for each large message. The node then
+    /// pushes up to 128 KiB of a large write without waiting for the peer, instead of 16 KiB.
+    ///
+    /// Do not set this for a single byte stream, such as TCP. If the link slows down, heartbeats
+    /// would wait behind that data, and peers could mark this node dead.
     pub is_multiplexed: bool,
     /// The path is the connection of a fresh dial, so the sender sees this node at a port on which
     /// it does not listen.

@@ -67,14 +67,11 @@ impl Sim {
         let Some(node) = self.hosts[host].node.as_mut() else {
             return;
         };
-        let path = Path { remote: from, handle: 0 };
+        let mut origin = Origin::new(Path { remote: from, handle: 0 }, peer);
+        origin.info.is_multiplexed = self.links.is_multiplexed;
         let checks = || self.ca.as_ref().map_or(0, |ca| ca.checks());
         let before = checks();
-        if self.links.is_multiplexed {
-            node.handle_multiplexed_message(&Origin { path, peer }, bytes, clock);
-        } else {
-            node.handle_message(&Origin { path, peer }, bytes, clock);
-        }
+        node.handle_message(&origin, bytes, clock);
         self.charge(host, Work { messages: 1, signatures: checks() - before, handshakes: 0 });
         self.after(host);
     }

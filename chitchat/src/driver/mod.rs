@@ -269,18 +269,18 @@ impl Driver {
     }
 
     fn deliver_message(&mut self, message: InboundMessage) -> Result<(), CloseReason> {
-        let mut path_info = PathInfo::default();
-        path_info.is_multiplexed = message.is_multiplexed();
-        path_info.has_temporary_port = message.has_temporary_port;
-        path_info.loaded_round_trip = message.loaded_round_trip;
+        let mut info = PathInfo::default();
+        info.is_multiplexed = message.is_multiplexed();
+        info.has_temporary_port = message.has_temporary_port;
+        info.loaded_round_trip = message.loaded_round_trip;
 
         let path = Path { remote: message.from.remote(), handle: message.from.token() };
-        let origin = Origin { path, peer: message.peer.map(NodeId::new) };
+        let origin = Origin { path, peer: message.peer.map(NodeId::new), info };
         tracing::trace!(remote = %path.remote, len = message.bytes.len(), "received");
 
         let mut core = self.shared.core()?;
         let now = self.shared.clock.now();
-        core.node.__handle_message(&origin, &message.bytes, path_info, now);
+        core.node.handle_message(&origin, &message.bytes, now);
         Ok(())
     }
 

@@ -132,7 +132,7 @@ fn every_mismatch_is_counted_and_only_so_many_are_noticed() {
     let mut puppet = Puppet::new("node-2", 1);
     let request = puppet.request(Vec::new());
     let path = Path { remote: puppet.addr, handle: 0 };
-    let origin = Origin { path, peer: Some(NodeId::from("mallory")) };
+    let origin = Origin::new(path, Some(NodeId::from("mallory")));
     sim.with(0, |node, now| (0..2_000).for_each(|_| node.handle_message(&origin, &request, now)));
     let host = sim.host(0);
     let is_mismatch = |notice: &Notice| matches!(notice, Notice::IdentityMismatch { .. });
@@ -147,7 +147,7 @@ fn a_member_that_is_too_large_in_each_of_its_runs_leaves_room_for_other_notices(
     let mut sim = cluster(1, 3);
     let mut puppet = Puppet::new("mallory", 1);
     let path = Path { remote: puppet.addr, handle: 0 };
-    let origin = Origin { path, peer: Some(NodeId::from("mallory")) };
+    let origin = Origin::new(path, Some(NodeId::from("mallory")));
     sim.with(0, |node, now| {
         for run in 0..600 {
             puppet.incarnation.boot += 1;

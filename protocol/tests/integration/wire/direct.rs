@@ -47,8 +47,9 @@ fn record() -> Vec<Vec<u8>> {
             let last_path = transmit.target.last_path.map(|path| path.remote);
             let to = last_path.or(transmit.target.addrs.first().copied());
             let recipient = addrs.iter().position(|addr| Some(*addr) == to).unwrap();
-            let origin = Origin::unverified(from, 0);
-            nodes[recipient].handle_multiplexed_message(&origin, &transmit.bytes, now);
+            let mut origin = Origin::unverified(from, 0);
+            origin.info.is_multiplexed = true;
+            nodes[recipient].handle_message(&origin, &transmit.bytes, now);
             if step >= 1_150 && from == addrs[0] {
                 sent.push(transmit.bytes);
             }

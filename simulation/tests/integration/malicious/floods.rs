@@ -280,7 +280,7 @@ fn requests_for_everything_again_and_again_get_one_long_reply() {
     let (addr, peer) = (mallory.addr, mallory.verified.clone().expect("it has a certificate"));
     // The host reads all of them before it has finished its first reply.
     sim.with(0, |node, now| {
-        let origin = Origin { path: Path { remote: addr, handle: 0 }, peer: Some(peer) };
+        let origin = Origin::new(Path { remote: addr, handle: 0 }, Some(peer));
         requests.iter().for_each(|request| node.handle_message(&origin, request, now));
     });
     let sent = sim.host(0).running().counters().bytes_sent - sent;
