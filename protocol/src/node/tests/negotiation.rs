@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::net::{Net, Sent, Sort, range};
+use super::net::{INTERVAL, Net, Sent, Sort, range};
 use crate::wire::VersionRange;
 
 /// Returns the number of messages between two nodes in versions 2 and 3.
@@ -82,6 +82,18 @@ fn a_peer_that_reads_only_later_versions_is_asked_again_in_one_of_them() {
     assert_eq!(renegotiated, rejected);
     assert_eq!(net.node(0).counters().no_common_version, 0);
     assert!(net.version_notices(0).is_empty() && net.version_notices(1).is_empty());
+}
+
+#[test]
+fn a_rejected_version_does_not_make_a_join_wait_for_a_timer() {
+    let mut net = Net::new(7, 3);
+    (0..2).for_each(|host| net.start(host, range(3, 3)));
+    net.run_for(Duration::from_secs(10));
+
+    net.start(2, range(2, 3));
+    net.run_for(INTERVAL / 5);
+    assert!(rejections(&net) > 0);
+    assert!(net.node(2).is_synced());
 }
 
 #[test]
