@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use chitchat_protocol::{Node, value_limit_warning};
+use chitchat_protocol::__internal::value_limit_warning;
+use chitchat_protocol::Node;
 use chitchat_transport::__internal::catch_panic;
 use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits};
-use chitchat_protocol::{Batch, Config, Draft, LinkLimits, Node, Origin, Timestamp, Writes};
+use chitchat_protocol::__internal::{Draft, Writes};
+use chitchat_protocol::{Batch, Config, LinkLimits, Node, Origin, Timestamp};
 use chitchat_test_support::size::{quick_or_full, skips_in_quick_run};
 use chitchat_test_support::text::incompressible;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -60,7 +61,7 @@ impl Pair {
 
     fn write(&mut self, writes: Writes<'_>) {
         let mut draft = Draft::new(writes);
-        while self.step(0, |node, now| node.commit(&mut draft, now)).unwrap().is_none() {
+        while self.step(0, |node, now| draft.commit(node, now)).unwrap().is_none() {
             draft.prepare().unwrap();
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::Inspector;
 use chitchat_protocol::wire::Envelope;
 use chitchat_protocol::{Event, Incarnation, Limits, LinkLimits};
 
@@ -247,7 +248,7 @@ impl<'a> Play<'a> {
 
     fn check(&mut self) {
         let host = self.sim.host(US);
-        host.running().__inspect().check_copies().expect("a copy that matches its head");
+        Inspector::new(host.running()).check_copies().expect("a copy that matches its head");
         let snapshot = host.snapshot();
         let own = snapshot.self_state().expect("the own state");
         for (key, value) in &self.own {

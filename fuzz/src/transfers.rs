@@ -5,6 +5,7 @@
 //! docs/internals/wire-format.md describes them.
 
 use chitchat_protocol::digest::{Digest, LogState, Scope, Versions, short_hash};
+use chitchat_protocol::fuzzing::plain_body_len;
 use chitchat_protocol::message::{Content, Gossip, Part};
 use chitchat_protocol::wire::{DecodeLimits, EncodeOptions, Frame, cluster_id_hash};
 use chitchat_protocol::{DeltaOp, Incarnation, LogDelta, Progress};
@@ -38,7 +39,7 @@ impl AnnexKind {
         let message = frame.message().ok()?;
         let Content::Gossip(gossip) = &message.content else { return None };
         let bare_len = message.encode_with(&EncodeOptions::plain()).len() - ENVELOPE_LEN;
-        match frame.plain_body_len() - bare_len {
+        match plain_body_len(&frame) - bare_len {
             0 => None,
             1 => Some(AnnexKind::Busy),
             _ if gossip.is_reply => Some(AnnexKind::Piece),

@@ -1,6 +1,7 @@
 //! Decodes messages from the network.
 
 use chitchat_protocol::DecodeError;
+use chitchat_protocol::fuzzing::plain_body_len;
 use chitchat_protocol::message::Message;
 use chitchat_protocol::wire::{
     DecodeLimits, EncodeOptions, Envelope, Frame, Kind, Packet, WIRE_VERSION_MIN,
@@ -66,10 +67,10 @@ pub fn wire_decode_with(
     let Ok(frame) = frame else { return };
     let envelope = envelope.expect("a message has an envelope");
     assert_eq!(envelope.kind, frame.kind() as u8);
-    assert!(frame.plain_body_len() <= 16 * data.len());
-    let bound = 24 * frame.plain_body_len() + SLACK;
+    assert!(plain_body_len(&frame) <= 16 * data.len());
+    let bound = 24 * plain_body_len(&frame) + SLACK;
     let (_, growth) = memory::growth_of(bound, || frame.packet());
-    assert!(growth <= bound, "a body of {} took {growth}", frame.plain_body_len());
+    assert!(growth <= bound, "a body of {} took {growth}", plain_body_len(&frame));
     let Ok(message) = frame.message() else { return };
     assert_ne!(frame.kind(), Kind::Unsupported, "it carries no message");
     assert_eq!(message.header.nonce, envelope.nonce);

@@ -48,8 +48,7 @@ pub fn diff_members(before: &ClusterStateSnapshot, after: &ClusterStateSnapshot)
     Changes::of_members_and_keys(before, after, None).collect()
 }
 
-/// The events between two snapshots, computed as they are read. Not part of the API.
-#[doc(hidden)]
+/// The events between two snapshots, computed as they are read.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// What remains to be reported, in order.

@@ -2,6 +2,12 @@
 //! release.
 
 use crate::log::model::{Choices, Size, run};
+use crate::wire::Frame;
+
+/// Returns the size of a message's body after decompression, in bytes.
+pub fn plain_body_len(frame: &Frame<'_>) -> usize {
+    frame.body.len()
+}
 
 /// The fuzzer's input, read as one choice per byte. Once it is used up, every choice is 0.
 struct Input<'a>(&'a [u8]);

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::{Footprint, Inspector};
 use chitchat_protocol::{
     ClusterStateSnapshot, Config, Event, LinkLimits, Node, NodeState, NodeStatus, Notary, Notice,
     Timestamp, Transmit, diff,
@@ -183,6 +184,11 @@ impl Host {
     /// The running node. Panics if there is none.
     pub fn running(&self) -> &Node {
         self.node.as_ref().expect("a node runs on this host")
+    }
+
+    /// What the running node stores. Panics if there is none.
+    pub fn footprint(&self) -> Footprint {
+        Inspector::new(self.running()).footprint()
     }
 
     /// The node's current snapshot. Panics if there is none.

@@ -7,8 +7,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::Footprint;
 use chitchat_protocol::{
-    ClusterStateSnapshot, Footprint, Incarnation, Limits, NodeId, NodeState, NodeStatus, Timestamp,
+    ClusterStateSnapshot, Incarnation, Limits, NodeId, NodeState, NodeStatus, Timestamp,
 };
 
 /// Records which processes have ended.

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chitchat_protocol::__internal::suspicious_counts;
 use chitchat_protocol::{
     Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, PathInfo,
     Target, Timestamp, Transmit,
@@ -404,7 +405,7 @@ impl Driver {
         }
 
         for ((kind, total), (_, accounted_for)) in
-            rejected.suspicious().into_iter().zip(self.accounted_for.suspicious())
+            suspicious_counts(&rejected).into_iter().zip(suspicious_counts(&self.accounted_for))
         {
             self.rejections.record_many(kind, total - accounted_for);
         }

@@ -6,7 +6,7 @@
 use std::cell::LazyCell;
 use std::collections::HashSet;
 
-use chitchat_protocol::{ListedWrite, Writes};
+use chitchat_protocol::__internal::{ListedWrite, Writes};
 
 use crate::handle::ChitchatHandle;
 use crate::types::error::Error;

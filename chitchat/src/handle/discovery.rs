@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::Inspector;
 use chitchat_protocol::{NodeId, NodeStatus};
 use chitchat_transport::{Report, UnreachableReason};
 use tokio::time::sleep;
@@ -140,7 +141,7 @@ impl ChitchatHandle {
 /// Returns whether a member that was removed as untrusted had this address, and is still dialled.
 #[must_use]
 pub fn has_untrusted_member_at(node: &ChitchatHandle, addr: &SocketAddr) -> bool {
-    node.shared().core_even_if_closed().node.__inspect().has_untrusted_member_at(addr)
+    Inspector::new(&node.shared().core_even_if_closed().node).has_untrusted_member_at(addr)
 }
 
 /// Tracks the transport's reports of rejected handshakes at the addresses that `contact` tries.

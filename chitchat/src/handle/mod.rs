@@ -15,8 +15,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use chitchat_protocol::__internal::Writes;
 use chitchat_protocol::{
-    Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId, Writes,
+    Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId,
 };
 
 use crate::handle::deferred::Flush;

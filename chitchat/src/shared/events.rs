@@ -2,7 +2,8 @@
 
 use std::task::Poll;
 
-use chitchat_protocol::{Changes, ClusterStateSnapshot, Event};
+use chitchat_protocol::__internal::Changes;
+use chitchat_protocol::{ClusterStateSnapshot, Event};
 
 /// How many slices of events are computed under the lock. A *slice* is the work between two pauses
 /// of [`Changes::poll`], and takes up to a millisecond.

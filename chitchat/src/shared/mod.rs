@@ -17,9 +17,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use chitchat_protocol::{
-    ClusterStateSnapshot, Draft, Event, LeaveOutcome, Node, Timestamp, Writes, diff_members,
-};
+use chitchat_protocol::__internal::{Draft, Writes};
+use chitchat_protocol::{ClusterStateSnapshot, Event, LeaveOutcome, Node, Timestamp, diff_members};
 use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
 
@@ -201,7 +200,7 @@ impl Shared {
         self.lock.admit_write();
         loop {
             let committed = self.with_core(|core, now| {
-                let committed = core.node.commit(&mut draft, now);
+                let committed = draft.commit(&mut core.node, now);
                 let needs_preparation = committed == Ok(None);
                 if needs_preparation {
                     return (committed, Publication::default());

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::Inspector;
 use chitchat_protocol::Notice;
 use chitchat_transport::{AddressFamily, Report, UnreachableReason};
 use tokio::time::Instant;
@@ -168,7 +169,7 @@ pub(crate) fn has_only_remembered(core: &Core) -> bool {
     let Core { node, seeds, .. } = core;
     !seeds.remembered.is_empty()
         && seeds.are_resolved()
-        && node.__inspect().is_alone_without(|addr| seeds.only_remembers(addr))
+        && Inspector::new(node).is_alone_without(|addr| seeds.only_remembers(addr))
 }
 
 /// Returns whether the node has waited in vain for remembered seeds, and has no others to wait for.

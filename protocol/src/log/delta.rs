@@ -137,7 +137,7 @@ impl LogDelta<'_> {
     ///
     /// Nodes check this before they apply a delta. An offer has an empty range, so it fails the
     /// check.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let entry_versions = self.entries.iter().map(|entry| entry.version);
 
         self.from < self.to

@@ -4,17 +4,16 @@
 
 use crate::node::Node;
 
-/// A read-only view of a node's internal state. Not part of the API.
+/// A read-only view of a node's internal state.
 #[derive(Clone, Copy, Debug)]
 pub struct Inspector<'a> {
     pub(super) node: &'a Node,
 }
 
-impl Node {
-    /// Gives access to the internal state behind warnings and checks. Not part of the API.
-    #[doc(hidden)]
-    pub fn __inspect(&self) -> Inspector<'_> {
-        Inspector { node: self }
+impl<'a> Inspector<'a> {
+    /// Gives access to the state behind a node's warnings and checks.
+    pub fn new(node: &'a Node) -> Inspector<'a> {
+        Inspector { node }
     }
 }
 

@@ -133,22 +133,20 @@ pub struct Counters {
     pub messages_without_peer: u64,
 }
 
-impl Counters {
-    /// Returns the names and counts of the rejections that a correct member never causes.
-    pub fn suspicious(&self) -> [(&'static str, u64); 7] {
-        [
-            ("malformed", self.rejected_malformed),
-            ("no common wire version", self.no_common_version),
-            ("another cluster", self.rejected_cluster),
-            ("unsolicited replies", self.rejected_unsolicited),
-            ("invalid deltas", self.deltas_invalid),
-            ("forgeries", self.forgeries),
-            ("unproven reports", self.rejected_reports),
-        ]
-    }
+/// Returns the names and counts of the rejections that a correct member never causes.
+pub fn suspicious_counts(counters: &Counters) -> [(&'static str, u64); 7] {
+    [
+        ("malformed", counters.rejected_malformed),
+        ("no common wire version", counters.no_common_version),
+        ("another cluster", counters.rejected_cluster),
+        ("unsolicited replies", counters.rejected_unsolicited),
+        ("invalid deltas", counters.deltas_invalid),
+        ("forgeries", counters.forgeries),
+        ("unproven reports", counters.rejected_reports),
+    ]
 }
 
-/// The amount of data that a node currently stores, as returned by [`Node::footprint`].
+/// The amount of data that a node currently stores, as returned by [`Inspector::footprint`].
 ///
 /// Each value is bounded by [`Limits`](crate::Limits), except for the unsent messages, which depend
 /// on the others.
@@ -213,31 +211,6 @@ impl Node {
     /// This is the case while its [lag](Node::lag) exceeds an eighth of the gossip interval.
     pub fn is_overloaded(&self) -> bool {
         self.liveness.lag.is_overloaded()
-    }
-
-    /// Returns the amount of data that the node currently stores.
-    ///
-    /// This takes time in proportion to the number of members.
-    pub fn footprint(&self) -> Footprint {
-        let own = self.own.log.state();
-        let mut most_entries = own.len();
-        let mut most_bytes = own.bytes();
-        for (_, member) in self.members.iter() {
-            let fetched_entries = member.incoming.fetch().map_or(0, |fetch| fetch.len());
-            most_entries = most_entries.max(member.copy.len() + fetched_entries);
-            most_bytes = most_bytes.max(member.copy.bytes() + member.incoming.received_bytes());
-        }
-
-        Footprint {
-            nodes: self.members.len() + 1,
-            removed: self.members.removed.len(),
-            most_entries,
-            most_bytes,
-            early_bytes: self.members.early_bytes(),
-            pending: self.exchanges.pending_len(),
-            unsent: self.out.transmits.len() + self.out.trains.len() + self.source.unsent(),
-            notices: self.out.notices.len(),
-        }
     }
 }
 
@@ -316,14 +289,47 @@ impl Node {
     }
 }
 
+/// A live member that owes a reply, or cannot be asked for one.
+#[derive(Clone, Copy, Debug)]
+pub struct SilentMember<'a> {
+    /// The member's id.
+    pub node_id: &'a NodeId,
+    /// The time of its last direct message.
+    pub heard_at: Timestamp,
+    /// The time of the last request to it, or `None` if it advertises only addresses of this node,
+    /// which are never dialled.
+    pub asked_at: Option<Timestamp>,
+}
+
 impl<'a> Inspector<'a> {
-    /// Returns the live members that owe a reply, or cannot be asked for one.
+    /// Returns the amount of data that the node currently stores.
     ///
-    /// Each comes with the time of its last direct message, and that of the last request to it. The
-    /// latter is `None` if it advertises only addresses of this node, which are never dialled.
-    pub fn silent_members(
-        self,
-    ) -> impl Iterator<Item = (&'a NodeId, Timestamp, Option<Timestamp>)> {
+    /// This takes time in proportion to the number of members.
+    pub fn footprint(self) -> Footprint {
+        let Self { node } = self;
+        let own = node.own.log.state();
+        let mut most_entries = own.len();
+        let mut most_bytes = own.bytes();
+        for (_, member) in node.members.iter() {
+            let fetched_entries = member.incoming.fetch().map_or(0, |fetch| fetch.len());
+            most_entries = most_entries.max(member.copy.len() + fetched_entries);
+            most_bytes = most_bytes.max(member.copy.bytes() + member.incoming.received_bytes());
+        }
+
+        Footprint {
+            nodes: node.members.len() + 1,
+            removed: node.members.removed.len(),
+            most_entries,
+            most_bytes,
+            early_bytes: node.members.early_bytes(),
+            pending: node.exchanges.pending_len(),
+            unsent: node.out.transmits.len() + node.out.trains.len() + node.source.unsent(),
+            notices: node.out.notices.len(),
+        }
+    }
+
+    /// Returns the live members that owe a reply, or cannot be asked for one.
+    pub fn silent_members(self) -> impl Iterator<Item = SilentMember<'a>> {
         let Self { node } = self;
         let live = node.members.iter().filter(|(_, member)| member.is_live());
         live.filter_map(|(node_id, Member { contact, .. })| {
@@ -332,7 +338,7 @@ impl<'a> Inspector<'a> {
             let asked_at = is_dialled.then(|| reach.asked_at());
 
             let is_silent = asked_at.is_none_or(|asked_at| asked_at > reach.heard_at());
-            is_silent.then(|| (node_id, reach.heard_at(), asked_at))
+            is_silent.then(|| SilentMember { node_id, heard_at: reach.heard_at(), asked_at })
         })
     }
 }

@@ -2,10 +2,9 @@
 
 use crate::log::{Key, SortedMap};
 
-/// A sorted map with string keys, whose clones share their unchanged parts. Not part of the API.
+/// A sorted map with string keys, whose clones share their unchanged parts.
 ///
 /// Cloning takes constant time, and a write takes logarithmic time even while clones exist.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct PersistentMap<V>(SortedMap<V>);
 

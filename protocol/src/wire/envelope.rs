@@ -218,7 +218,7 @@ pub struct Frame<'a> {
     /// The wire versions that the sender reads.
     versions: VersionRange,
     /// The body after decompression.
-    body: Cow<'a, [u8]>,
+    pub(crate) body: Cow<'a, [u8]>,
 }
 
 impl<'a> Frame<'a> {
@@ -313,11 +313,6 @@ impl<'a> Frame<'a> {
     /// Returns the nonce that the sender echoes.
     pub fn echo(&self) -> u64 {
         self.envelope.echo
-    }
-
-    /// Returns the size of the body after decompression, in bytes.
-    pub fn plain_body_len(&self) -> usize {
-        self.body.len()
     }
 }
 

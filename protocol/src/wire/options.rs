@@ -21,18 +21,6 @@ impl EncodeOptions {
         EncodeOptions { compress: false, version: WIRE_VERSION_MIN }
     }
 
-    /// Selects a wire version, or returns `None` if this build cannot write it.
-    ///
-    /// ```
-    /// use chitchat_protocol::wire::{EncodeOptions, WIRE_VERSION_MAX};
-    ///
-    /// assert!(EncodeOptions::default().with_version(WIRE_VERSION_MAX).is_some());
-    /// assert_eq!(EncodeOptions::default().with_version(WIRE_VERSION_MAX + 1), None);
-    /// ```
-    pub fn with_version(self, version: u8) -> Option<EncodeOptions> {
-        VersionRange::BUILD.contains(version).then_some(EncodeOptions { version, ..self })
-    }
-
     /// Returns the default options, but for writing the given wire version.
     pub(crate) const fn in_version(version: u8) -> EncodeOptions {
         EncodeOptions { compress: true, version }

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chitchat_protocol::{Footprint, Incarnation, Limits, NodeId, NodeStatus, Timestamp};
+use chitchat_protocol::__internal::Footprint;
+use chitchat_protocol::{Incarnation, Limits, NodeId, NodeStatus, Timestamp};
 use chitchat_simulation::{
     Checker, LONGEST_DELAY, LivenessChecker, Observer, Seen, Sim, Tail, View, exceeded,
 };
@@ -55,7 +56,7 @@ fn a_node_that_left_and_is_something_else_again_is_noticed() {
 fn a_node_that_holds_more_than_its_bounds_is_noticed() {
     let limits = Limits::default();
     let sim = Sim::cluster(1, 3);
-    let honest = sim.host(0).running().footprint();
+    let honest = sim.host(0).footprint();
     assert_eq!(exceeded(&honest, &limits, 3), None);
     type Break = fn(&mut Footprint);
     let broken: [(&str, Break); 8] = [

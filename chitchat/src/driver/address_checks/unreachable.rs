@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::{Inspector, SilentMember};
 use chitchat_protocol::{ClusterStateSnapshot, Incarnation, Node, NodeId, NodeState, Timestamp};
 use chitchat_transport::{Report, UnreachableReason};
 
@@ -119,7 +120,7 @@ impl Unreachable {
         let lifetime = node.config().gossip_interval * LIFETIME_INTERVALS;
 
         let mut earlier = std::mem::take(&mut self.silent);
-        for (node_id, heard_at, asked_at) in node.__inspect().silent_members() {
+        for SilentMember { node_id, heard_at, asked_at } in Inspector::new(node).silent_members() {
             let Some(state) = snapshot.node(node_id) else { continue };
             let Some(health) = node.node_health(node_id, now) else { continue };
             // IPv4-only and IPv6-only nodes are meant to gossip through others.

@@ -8,7 +8,8 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use chitchat_protocol::{Changes, ChitchatId, ClusterStateSnapshot, Event, PersistentMap};
+use chitchat_protocol::__internal::{Changes, PersistentMap};
+use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, Event};
 
 use crate::types::placement::Candidate;
 

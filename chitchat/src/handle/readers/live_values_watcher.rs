@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use chitchat_protocol::{Changes, ClusterStateSnapshot, Event};
+use chitchat_protocol::__internal::Changes;
+use chitchat_protocol::{ClusterStateSnapshot, Event};
 use futures_core::Stream;
 use tokio::time::Instant;
 

@@ -8,7 +8,8 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use chitchat_protocol::{Changes, Event};
+use chitchat_protocol::__internal::Changes;
+use chitchat_protocol::Event;
 use futures_core::Stream;
 
 use crate::shared::events::Events;

@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use chitchat_protocol::{Changes, ChitchatId, ClusterStateSnapshot, Event};
+use chitchat_protocol::__internal::Changes;
+use chitchat_protocol::{ChitchatId, ClusterStateSnapshot, Event};
 use futures_core::Stream;
 use serde::{Deserialize, Serialize};
 

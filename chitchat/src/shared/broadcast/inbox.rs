@@ -25,7 +25,8 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
-use chitchat_protocol::{Changes, ClusterStateSnapshot, Event, NodeId, Timestamp, TransferStatus};
+use chitchat_protocol::__internal::Changes;
+use chitchat_protocol::{ClusterStateSnapshot, Event, NodeId, Timestamp, TransferStatus};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;

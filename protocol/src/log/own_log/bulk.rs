@@ -16,8 +16,7 @@ use crate::log::store::key::{Key, sorted_order};
 use crate::log::store::value::VersionedValue;
 use crate::time::Timestamp;
 
-/// Writes that take effect together. Not part of the API.
-#[doc(hidden)]
+/// Writes that take effect together.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Writes<'a> {

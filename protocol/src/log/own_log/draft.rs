@@ -38,8 +38,7 @@ const MAX_ATTEMPTS: u32 = 8;
 /// node. Larger rebases are left to [`Draft::prepare`].
 const MAX_REBASED_IN_COMMIT: u64 = SLICE_ENTRIES as u64 / 4;
 
-/// Writes on their way into the log; see [`Node::commit`](crate::Node::commit). Not part of the API.
-#[doc(hidden)]
+/// Writes on their way into the log; see [`Draft::commit`].
 #[derive(Debug)]
 pub struct Draft<'a> {
     writes: Writes<'a>,

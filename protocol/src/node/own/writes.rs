@@ -125,17 +125,6 @@ impl Node {
         self.write(now, |own, now| own.write_all(Writes::Prefix(prefix, entries), now))
     }
 
-    /// Applies a draft if that is quick, and returns the number of changes. After `None`, call
-    /// [`Draft::prepare`] while the node runs on, and try again. Not part of the API.
-    #[doc(hidden)]
-    pub fn commit(
-        &mut self,
-        draft: &mut Draft<'_>,
-        now: Timestamp,
-    ) -> Result<Option<u64>, WriteError> {
-        self.write(now, |own, now| own.commit(draft, now))
-    }
-
     /// Announces when this node's certificate expires, and which CAs it trusts.
     ///
     /// Call this after reloading credentials; the initial values belong in
@@ -198,5 +187,14 @@ impl Node {
         }
         self.push_own(before);
         self.update_own_timer();
+    }
+}
+
+impl Draft<'_> {
+    /// Applies the writes if that is quick, and returns the number of changes.
+    ///
+    /// After `None`, call [`Draft::prepare`] while the node runs on, and try again.
+    pub fn commit(&mut self, node: &mut Node, now: Timestamp) -> Result<Option<u64>, WriteError> {
+        node.write(now, |own, now| own.commit(self, now))
     }
 }

@@ -12,7 +12,7 @@ use crate::event::Notice;
 use crate::limits::LinkLimits;
 use crate::liveness::{HeartbeatReport, Reporter};
 use crate::message::Content;
-use crate::node::{Node, Origin};
+use crate::node::{Inspector, Node, Origin};
 use crate::time::Timestamp;
 use crate::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};
 
@@ -335,7 +335,7 @@ impl Net {
     /// Rule K1: every copy must be exactly a state that its owner signed.
     pub(super) fn check_copies(&self) {
         for node in self.hosts.iter().filter_map(|host| host.node.as_ref()) {
-            assert_eq!(node.__inspect().check_copies(), Ok(()), "at {}", node.config.node_id);
+            assert_eq!(Inspector::new(node).check_copies(), Ok(()), "at {}", node.config.node_id);
         }
     }
 

@@ -184,7 +184,7 @@ fn a_state_with_a_gap_occupies_at_most_half_of_max_early_bytes() {
         harness.relay([part]);
     }
 
-    let buffered = harness.sim.host(0).running().footprint().early_bytes;
+    let buffered = harness.sim.host(0).footprint().early_bytes;
     assert!((LIMIT / 3..=LIMIT / 2).contains(&buffered), "{buffered} bytes");
 }
 
@@ -256,7 +256,7 @@ fn unanswered_requests_are_limited_to_max_pending_exchanges() {
         silent.say(&mut sim, 0, &silent.push(Vec::new()));
     }
 
-    assert_eq!(sim.host(0).running().footprint().pending, 16);
+    assert_eq!(sim.host(0).footprint().pending, 16);
 }
 
 /// Rule E1: the message may have been queued for the whole pause.

@@ -62,7 +62,7 @@ fn join_beside(what: &str, seed: u64, pace: Duration, lie: Lie) -> (Sim, HostId)
         lie(&mut part);
         let follow_up = mallory.follow_up(vec![part]);
         mallory.say(&mut sim, joiner, &follow_up);
-        most = most.max(sim.host(joiner).running().footprint().most_bytes);
+        most = most.max(sim.host(joiner).footprint().most_bytes);
         sim.run_for(pace);
     }
     assert!(most < 5 * size, "seed {seed}: {what}: {most} bytes for a state of {size}");
@@ -209,7 +209,7 @@ fn join_beside_parts(room: usize, count: usize) -> usize {
             let follow_up = mallory.follow_up(vec![part.clone()]);
             mallory.say(&mut sim, joiner, &follow_up);
         }
-        fullest = fullest.max(sim.host(joiner).running().footprint().early_bytes);
+        fullest = fullest.max(sim.host(joiner).footprint().early_bytes);
         sim.links.heal();
         sim.run_rounds(1);
         if has_all(&sim, joiner) {
@@ -282,12 +282,12 @@ fn the_room_for_early_parts_is_free_again_after_a_mismatch() {
             let follow_up = mallory.follow_up(vec![part.clone()]);
             mallory.say(&mut sim, 0, &follow_up);
         }
-        assert!(sim.host(0).running().footprint().early_bytes > 500_000, "no part has to wait");
+        assert!(sim.host(0).footprint().early_bytes > 500_000, "no part has to wait");
         let push = mallory.push(vec![false_write.clone()]);
         mallory.say(&mut sim, 0, &push);
         sim.run_rounds(11);
     }
-    assert_eq!(sim.host(0).running().footprint().early_bytes, 0);
+    assert_eq!(sim.host(0).footprint().early_bytes, 0);
 }
 
 /// Other peers are always a few writes behind.

@@ -83,7 +83,7 @@ fn no_lie_makes_a_node_keep_more_than_the_owner_has() {
         mallory.say(&mut sim, 0, &request);
         let push = mallory.follow_up(vec![part]);
         mallory.say(&mut sim, 0, &push);
-        most = most.max(sim.host(0).running().footprint().most_bytes);
+        most = most.max(sim.host(0).footprint().most_bytes);
     }
     assert!(most < 1 << 20, "{most} bytes for a log of {}", it.head.bytes);
     sim.links.heal();

@@ -120,7 +120,7 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
                 heard.extend(mallory.say(&mut sim, joiner, &bytes));
                 lies += 1;
             }
-            assert!(sim.host(joiner).running().footprint().most_bytes < 3 * 240_000);
+            assert!(sim.host(joiner).footprint().most_bytes < 3 * 240_000);
             sim.run_for(Duration::from_millis(50));
             if let Some(arrived) = sim.host(joiner).get("node-2", "a") {
                 assert!(lies > 0 && arrived == value());

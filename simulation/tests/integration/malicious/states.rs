@@ -508,8 +508,7 @@ fn a_member_of_which_only_a_part_ever_arrives_is_soon_gone() {
         mallory.say(&mut sim, host, &follow_up);
     }
     let members = |sim: &Sim| {
-        let nodes =
-            |(_, host): (usize, &chitchat_simulation::Host)| host.running().footprint().nodes;
+        let nodes = |(_, host): (usize, &chitchat_simulation::Host)| host.footprint().nodes;
         sim.running().map(nodes).collect::<Vec<_>>()
     };
     assert!(members(&sim).iter().all(|nodes| *nodes == 21), "{:?}", members(&sim));
@@ -535,7 +534,7 @@ fn a_forgotten_node_of_which_only_a_part_arrives_is_soon_gone_again() {
     sim.expect_within(20, "it is dead", |sim| !sim.anybody_lists_live("node-2"));
     sim.with(0, |node, now| node.forget("node-2", now)).expect("it is dead");
     let is_gone = |sim: &Sim| {
-        let nodes = |host: &usize| sim.host(*host).running().footprint().nodes;
+        let nodes = |host: &usize| sim.host(*host).footprint().nodes;
         // Mallory is silent, but known.
         others.iter().all(|host| nodes(host) == sim.hosts().count())
     };

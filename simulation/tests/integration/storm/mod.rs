@@ -6,6 +6,7 @@ mod writes;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chitchat_protocol::__internal::Inspector;
 use chitchat_protocol::{Config, LinkLimits};
 use chitchat_simulation::{HostId, Links, LivenessChecker, Sim, chosen_nodes, exceeded};
 use rand::rngs::StdRng;
@@ -164,7 +165,7 @@ impl Storm {
         let node_ids = self.sim.hosts().count();
         for (id, host) in self.sim.running() {
             let node = host.running();
-            let held = node.footprint();
+            let held = Inspector::new(node).footprint();
             if let Some(complaint) = exceeded(&held, &node.config().limits, node_ids) {
                 panic!("host {id}: {complaint}: {}", self.sim.describe());
             }
