@@ -84,8 +84,9 @@ impl IntoResponse for ErrorResponse {
 impl From<Error> for ErrorResponse {
     fn from(error: Error) -> Self {
         let mut response = Self::new(status_of(&error), error.to_string());
-        if let Error::Broadcast(BroadcastError::TooMany { .. }) = error {
-            response.retry_after = Some(RETRY_WHEN_UNAVAILABLE);
+        if let Error::Broadcast(BroadcastError::TooMany { retry_after, max_count: 1.., .. }) = error
+        {
+            response.retry_after = Some(retry_after);
         }
         response
     }
@@ -101,8 +102,11 @@ fn status_of(error: &Error) -> StatusCode {
         Error::Closed { .. } | Error::NotForgotten(ForgetError::NotGossiping) => {
             StatusCode::SERVICE_UNAVAILABLE
         }
-        Error::Broadcast(BroadcastError::TooMany { .. })
-        | Error::NotForgotten(ForgetError::TooMany { .. }) => StatusCode::TOO_MANY_REQUESTS,
+        // Very low limits leave no room for even one.
+        Error::Broadcast(BroadcastError::TooMany { max_count: 1.., .. }) => {
+            StatusCode::TOO_MANY_REQUESTS
+        }
+        Error::NotForgotten(ForgetError::TooMany { .. }) => StatusCode::INSUFFICIENT_STORAGE,
         Error::Broadcast(_) => StatusCode::BAD_REQUEST,
         Error::NotForgotten(ForgetError::Unknown { .. }) => StatusCode::NOT_FOUND,
         Error::NotForgotten(_) => StatusCode::CONFLICT,
@@ -129,7 +133,7 @@ mod tests {
     #[test]
     fn a_node_without_room_to_forget_another_asks_for_a_retry() {
         let too_many = ForgetError::TooMany { limit: 1 };
-        assert_eq!(status_of(&too_many.into()), StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!(status_of(&too_many.into()), StatusCode::INSUFFICIENT_STORAGE);
 
         let cause = NoRoom::StateFull { tombstone_percent: 0, grace_period: Default::default() };
         let no_room = ForgetError::NoRoom { error: WriteError::TooManyKeys { limit: 1, cause } };

@@ -78,12 +78,13 @@ fn generated() -> String {
         .build();
 
     let mut document = Document::openapi();
-    for PathItem { get, put, post, delete, .. } in document.paths.paths.values_mut() {
+    for (path, PathItem { get, put, post, delete, .. }) in &mut document.paths.paths {
+        let is_probe = ["/live", "/ready"].contains(&path.as_str());
         let operations = [get, put, post, delete].into_iter().flatten();
         for (status, response) in operations.flat_map(|it| &mut it.responses.responses) {
             if let RefOr::T(response) = response {
                 response.description = meaning(status).to_owned();
-                if status != "200" {
+                if status != "200" && !is_probe {
                     response.headers.insert("Retry-After".to_owned(), retry_after.clone().into());
                 }
             }

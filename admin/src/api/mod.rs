@@ -22,8 +22,8 @@
 //! | `POST /v1/leave` | [`Left`] | yes |
 //!
 //! If one of these routes fails, the body of its response is an [`Error`]. With status 429 or 503,
-//! the header `Retry-After` says when to try again. Ignore unknown fields: later versions may add
-//! some. Times are in UTC, such as `2026-12-17T08:30:00.250Z`.
+//! the header `Retry-After` says when to try again, except for the probes. Ignore unknown fields:
+//! later versions may add some. Times are in UTC, such as `2026-12-17T08:30:00.250Z`.
 //!
 //! # Buttons on the live page
 //!

@@ -15,7 +15,7 @@ use chitchat_admin::{Access, Admin, KeyStore, KeyWrite, Persistence, control_rou
 use serde_json::json;
 use tower::ServiceExt as _;
 
-use crate::http::common::{ask, cluster, error};
+use crate::http::common::{ask, cluster, error, spawn};
 
 #[tokio::test(start_paused = true)]
 async fn own_keys_are_set_deleted_and_given_a_time_to_live() {
@@ -215,13 +215,34 @@ async fn only_statuses_that_ask_for_a_retry_say_when() {
         (response.status().as_u16(), response.headers().contains_key(RETRY_AFTER))
     };
 
-    while node.broadcast("news", "", Duration::from_secs(60)).is_ok() {}
-    assert_eq!(send("POST", "/v1/broadcasts/news").await, (429, true));
+    // These limits never allow a broadcast.
+    assert_eq!(send("POST", "/v1/broadcasts/news").await, (400, false));
     assert_eq!(send("PUT", "/v1/keys/k?ttl=soon").await, (400, false));
 
     node.leave().await.expect("it leaves");
     assert_eq!(send("PUT", "/v1/keys/k").await, (503, true));
     assert_eq!(send("GET", "/ready").await, (503, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_without_room_fits_when_the_response_says_and_no_sooner() {
+    let node = spawn(&MemoryNetwork::new(1), "10.0.0.1", "a", &[]).await;
+    let app = control_router(node.clone());
+    let send = async || {
+        let request = Request::post("/v1/broadcasts/news").body(Body::empty());
+        app.clone().oneshot(request.expect("a request")).await.expect("a response")
+    };
+    while node.broadcast("news", "", Duration::from_secs(600)).is_ok() {}
+
+    for (pause_ms, retry_after) in [(100_500, "500"), (499_000, "1")] {
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        let response = send().await;
+        assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!(response.headers()[RETRY_AFTER], retry_after);
+    }
+
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(send().await.status(), StatusCode::OK);
 }
 
 #[tokio::test(start_paused = true)]
