@@ -54,6 +54,8 @@ fn keys_survive_a_restart_in_private_files_but_peers_do_not() {
     assert_eq!(agent.keys_of("a"), json!({"drain": "yes"}));
     assert!(!agent.get("/v1/seeds").contains(peer.addr()));
     let directory = only_directory(home.path());
+    // With another name, an upgraded agent would lose its keys.
+    assert!(directory.ends_with("test.a.4fb4d7dd7b5f73ac"), "{directory:?}");
     for path in paths(&directory).into_iter().chain([directory]) {
         let mode = path.metadata().expect("it exists").permissions().mode();
         assert!(mode & 0o077 == 0 && !path.ends_with("peers.json"), "{path:?}: {mode:o}");

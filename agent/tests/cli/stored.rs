@@ -1,4 +1,4 @@
-//! Files that released agents have written. `tests/stored/README.md` describes them.
+//! Files that released agents have written. `agent/tests/stored/README.md` describes them.
 
 use std::fs;
 use std::path::Path;
