@@ -48,3 +48,16 @@ fn a_live_seed_that_another_reports_as_dead_must_vouch_too() {
     catch_up.conclude(vouched_by("second", "first"), &seeds, &members, NOW);
     assert!(catch_up.is_synced());
 }
+
+#[test]
+fn a_member_is_no_longer_awaited_as_an_elder_once_the_own_heartbeat_has_jumped_too() {
+    let config = Config::lan("cluster", "new");
+    let members = elders(&config);
+    let mut catch_up = CatchUp::new(config.gossip_interval, NOW);
+
+    catch_up.start_round(&members, SeedsFound::Other, 1, NOW);
+    assert!(catch_up.awaits_elder());
+
+    catch_up.start_round(&members, SeedsFound::Other, 998, NOW);
+    assert!(!catch_up.awaits_elder());
+}

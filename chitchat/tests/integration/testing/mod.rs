@@ -8,6 +8,7 @@ mod life;
 mod mistakes;
 mod network;
 mod paused_leases;
+mod rough_starts;
 mod seeds;
 mod states;
 mod tasks;
