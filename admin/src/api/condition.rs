@@ -13,7 +13,7 @@ use super::Level;
 pub struct NodeCondition {
     /// Whether it should get work.
     pub ready: bool,
-    /// Whether it has received the state of its cluster, or has no seed except itself.
+    /// Whether it has received the state of its cluster, or has waited in vain for one to appear.
     pub caught_up: bool,
     /// What is wrong. First come the problems that keep it from being ready.
     pub problems: Vec<Problem>,

@@ -41,6 +41,8 @@ pub(super) struct Facts<'a> {
     pub(super) close_reason: Option<CloseReason>,
     pub(super) has_joined: bool,
     pub(super) caught_up: bool,
+    /// Like `caught_up`, but without the wait of a first node for a cluster that may not exist.
+    pub(super) has_state: bool,
     pub(super) snapshot: Arc<ClusterStateSnapshot>,
     pub(super) lists_live_peer: bool,
     pub(super) last_reply: LastReply,
@@ -68,13 +70,14 @@ impl Facts<'_> {
     pub(super) fn gather(checkup: &Checkup) -> Facts<'_> {
         let node = &checkup.node;
         let caught_up = checkup.update_caught_up();
+        let has_state = caught_up || node.is_ready();
         let snapshot = node.snapshot();
         let stats = node.stats();
         let interval = node.gossip_interval();
 
         let lists_live_peer = snapshot.live_nodes().nth(1).is_some();
         let last_reply = LastReply::of(&stats, interval);
-        let works_normally = caught_up && lists_live_peer && last_reply != LastReply::Overdue;
+        let works_normally = has_state && lists_live_peer && last_reply != LastReply::Overdue;
         let members =
             if works_normally { BTreeMap::new() } else { node.health().unwrap_or_default() };
 
@@ -83,6 +86,7 @@ impl Facts<'_> {
             close_reason: node.close_reason(),
             has_joined: checkup.join_report().is_some(),
             caught_up,
+            has_state,
             snapshot,
             lists_live_peer,
             last_reply,

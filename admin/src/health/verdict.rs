@@ -107,14 +107,14 @@ impl Facts<'_> {
 
         // With a live peer, a rejection only affects one link, and does not isolate this node.
         if self.is_connected() {
-            return Vec::from_iter((!self.caught_up).then(|| self.joining(snapshot.seeds())));
+            return Vec::from_iter((!self.has_state).then(|| self.joining(snapshot.seeds())));
         }
 
-        let finding = |(cause, details)| rejection(cause, self.caught_up).details(details);
+        let finding = |(cause, details)| rejection(cause, self.has_state).details(details);
         let mut findings: Vec<_> = self.rejections.iter().cloned().map(finding).collect();
         if findings.is_empty() {
             findings.extend(self.lost_peers());
-            if !self.caught_up {
+            if !self.has_state {
                 findings.push(self.joining(snapshot.seeds()));
             } else if findings.is_empty() && self.has_only_stored_peers {
                 findings.push(self.missing_stored_peers());
@@ -146,7 +146,7 @@ impl Facts<'_> {
             // requests arrive even if nothing leaves this host.
             (true, LastReply::Overdue) => !self.snapshot.live_nodes().any(has_replied),
             // A peer is not listed until its state has arrived.
-            (false, LastReply::Recent) if self.caught_up => self.members.iter().any(is_awaited),
+            (false, LastReply::Recent) if self.has_state => self.members.iter().any(is_awaited),
             // A node that is catching up may learn of dead members before any live one.
             (false, LastReply::Recent) => !self.members.is_empty(),
             (false, LastReply::Never | LastReply::Overdue) => false,
@@ -276,7 +276,7 @@ impl Facts<'_> {
     fn missing_stored_peers(&self) -> Finding {
         let stored = Vec::from_iter(self.stored_peers.iter().cloned());
         let advice = self.seed_advice("a stored peer", &stored);
-        let wait = if self.caught_up {
+        let wait = if self.has_state {
             ""
         } else {
             "; a minute after its start, this node continues without them"
@@ -290,7 +290,7 @@ impl Facts<'_> {
 
     /// After a while, the node counts as the first of its cluster, and is ready.
     fn alone(&self, reason: &str, remedy: &str) -> Finding {
-        if !self.caught_up && self.time_awake < ALONE_AFTER {
+        if !self.has_state && self.time_awake < ALONE_AFTER {
             Finding::new(ProblemKind::Alone, format!("{reason} yet"), remedy).transient()
         } else {
             Finding::new(ProblemKind::Alone, reason, remedy).blocks(false)
@@ -331,7 +331,7 @@ fn listed(names: &[String]) -> String {
 
 /// If this node is the one that rejects, the peer may be at fault, or a stranger may have got its
 /// address. So that takes no working node out of service.
-fn rejection(cause: Cause, caught_up: bool) -> Finding {
+fn rejection(cause: Cause, has_state: bool) -> Finding {
     let clock =
         |reason| Finding::new(ProblemKind::Clock, reason, "synchronize both clocks with NTP");
     let rejected = |reason| {
@@ -341,9 +341,9 @@ fn rejection(cause: Cause, caught_up: bool) -> Finding {
     match cause {
         Cause::OwnClockAhead => clock("this node's clock is more than a day ahead"),
         Cause::OwnClockBehind => {
-            clock("this node's clock is more than a day behind").blocks(!caught_up)
+            clock("this node's clock is more than a day behind").blocks(!has_state)
         }
         Cause::ByPeer => rejected("peers reject this node"),
-        Cause::UntrustedPeer => rejected("this node trusts none of its peers").blocks(!caught_up),
+        Cause::UntrustedPeer => rejected("this node trusts none of its peers").blocks(!has_state),
     }
 }

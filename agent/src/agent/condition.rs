@@ -32,10 +32,11 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// Signals `started` when the node has caught up, when it is clear that it cannot, or at the
+    /// Signals `started` when the node has the state of its seeds, when it is clear that it cannot, or at the
     /// deadline.
     pub(super) async fn run(mut self, started: oneshot::Sender<()>, deadline: Instant) {
         let mut started = Some(started);
+        let mut has_joined = false;
         let mut logged = BTreeSet::new();
         let mut last_status = String::new();
         let mut probing = JoinSet::new();
@@ -49,7 +50,8 @@ impl Reporter {
                 last_status = status;
             }
 
-            let has_started = condition.caught_up || cannot_join(&condition);
+            let has_started =
+                self.node.is_ready() || condition.caught_up || cannot_join(&condition);
             let is_start_over = has_started || Instant::now() >= deadline;
             if is_start_over && let Some(started) = started.take() {
                 // The agent may be stopping.
@@ -69,6 +71,7 @@ impl Reporter {
 
             tokio::select! {
                 () = sleep(if started.is_some() { STARTING_INTERVAL } else { INTERVAL }) => {}
+                Ok(_) = self.node.joined(), if !has_joined => has_joined = true,
                 Ok(()) = self.node.synced(), if !condition.caught_up => {}
                 Ok(()) = self.reload_error.changed() => {}
             }

@@ -469,9 +469,10 @@ impl Driver {
         let last = *self.shared.progress.borrow();
         let joined = last.joined || core.has_joined();
         let left = last.left.or_else(|| core.node.leave_outcome());
-        let synced = last.synced || core.node.is_synced() || core.is_only_seed();
+        let ready = last.ready || core.is_ready();
+        let synced = last.synced || core.is_synced();
 
-        let progress = Progress { joined, synced, left };
+        let progress = Progress { joined, ready, synced, left };
         if progress != last {
             self.shared.progress.send_replace(progress);
         }

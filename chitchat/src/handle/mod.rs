@@ -623,7 +623,8 @@ impl ChitchatHandle {
     /// itself. Use [`synced`](Self::synced) if you need a complete view.
     ///
     /// In a new cluster with several seeds, the first nodes wait six gossip intervals, or ten if a
-    /// seed does not respond.
+    /// seed does not respond. A single seed does not wait, even if it has restarted and its cluster
+    /// has yet to contact it.
     ///
     /// If no seed replies, this waits indefinitely. Wrap it in [`tokio::time::timeout`] if the node
     /// should also run without its cluster. This method is cancel-safe.

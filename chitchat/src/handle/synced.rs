@@ -6,18 +6,17 @@ use crate::types::error::Error;
 impl ChitchatHandle {
     /// Waits until this node has a complete view of its cluster.
     ///
-    /// Call this before making decisions based on the snapshot, such as which shards to serve. It
-    /// returns immediately if this node is the only seed.
+    /// Call this before making decisions based on the snapshot, such as which shards to serve.
     ///
     /// A node is synced once it has caught up with a peer that is already synced. Unlike
     /// [`joined`](Self::joined), this keeps waiting if a transfer stalls. A node that is
     /// disconnected during its first transfer has joined, but is not synced.
     ///
-    /// A new cluster has no synced peer. Seeds that have all just started wait six gossip intervals
-    /// for a running member to dial them, or ten if a seed is silent, and then bootstrap a new
-    /// cluster, even though one may exist that they cannot reach. In a running cluster, a dead or
-    /// unknown seed gets six intervals to reply, unless its port is closed or there is no route to
-    /// it.
+    /// A seed cannot tell a restart from the start of a new cluster. If all seeds have just
+    /// started, or this node has none, it waits six gossip intervals for a running member, or ten
+    /// if a seed is silent. The nodes that can reach each other then bootstrap a new cluster. In a
+    /// running cluster, a dead or unknown seed gets six intervals to reply, unless its port is
+    /// closed or there is no route to it.
     ///
     /// This waits indefinitely if no seed replies, or if the state of a live node exceeds this
     /// node's [limits](crate::Limits). A synced node stays synced during later partitions.
@@ -39,9 +38,18 @@ impl ChitchatHandle {
         self.wait_for(|progress| progress.synced.then_some(())).await
     }
 
-    /// Returns whether the node is [synced](Self::synced), for use in a readiness check.
+    /// Returns whether the node is [synced](Self::synced).
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.shared().progress.borrow().synced
+    }
+
+    /// Returns whether the node has the state of its seeds, for use in a readiness check.
+    ///
+    /// Unlike [`is_synced`](Self::is_synced), this does not wait for a running cluster to contact
+    /// its only seed. A first node is therefore ready immediately, and so are those that join it.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.shared().progress.borrow().ready
     }
 }

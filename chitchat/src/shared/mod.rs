@@ -62,6 +62,8 @@ pub(crate) struct Progress {
     /// This node has received the state of its cluster, or is the only one.
     pub(crate) joined: bool,
     /// Like `joined`, but no state is missing because its transfer stalled.
+    pub(crate) ready: bool,
+    /// Like `ready`, but a seed that has just started has had time to be contacted by its cluster.
     pub(crate) synced: bool,
     /// The outcome of a graceful leave, once it has finished.
     pub(crate) left: Option<LeaveOutcome>,
@@ -343,7 +345,15 @@ impl Core {
         self.node.has_caught_up() || self.is_only_seed()
     }
 
-    pub(crate) fn is_only_seed(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
+        self.node.is_ready() || self.is_only_seed()
+    }
+
+    pub(crate) fn is_synced(&self) -> bool {
+        self.node.is_synced() || (self.is_only_seed() && self.node.has_bootstrapped())
+    }
+
+    fn is_only_seed(&self) -> bool {
         let has_no_other_seed = self.seeds.are_resolved() && self.node.is_its_only_seed();
         has_no_other_seed || seeds::have_remembered_timed_out(self)
     }

@@ -156,6 +156,7 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
         // A node that counted as joined only because it had no seeds now has some to wait for.
         shared.progress.send_modify(|progress| {
             progress.joined = core.has_joined();
+            progress.ready &= progress.joined;
             progress.synced &= progress.joined;
         });
         shared.seeds_changed.notify_one();

@@ -23,6 +23,7 @@ fn vouched_by(voucher: &str, reported_dead: &str) -> PassResult {
     PassResult {
         incomplete: Vec::new(),
         is_conclusive: true,
+        is_provisional: false,
         voucher: Some(voucher.into()),
         dead: [reported_dead.into()].into(),
     }

@@ -7,6 +7,7 @@ mod leaving;
 mod life;
 mod mistakes;
 mod network;
+mod only_seed;
 mod paused_leases;
 mod rough_starts;
 mod seeds;

@@ -14,7 +14,7 @@ fn at(seconds: u64) -> Timestamp {
 
 /// Returns a reply for all node ids.
 fn reply(asked_at: Timestamp) -> RangeReply<'static> {
-    RangeReply { start: "", end: None, asked_at, has_more: false }
+    RangeReply { start: "", end: None, asked_at, has_more: false, is_provisional: false }
 }
 
 fn truncated_reply(asked_at: Timestamp) -> RangeReply<'static> {

@@ -243,7 +243,7 @@ impl Node {
         self.continue_exchange(nonce, next);
         self.watch_exchange(nonce);
         if has_digest {
-            self.record_range(nonce, sender);
+            self.record_range(header);
         }
 
         if gossip.part.last {

@@ -87,7 +87,7 @@ impl Node {
     pub(in crate::node) fn continue_leave(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
         // A join that has timed out ends with any reply, even one without room for the seed's log.
-        let has_no_members_yet = self.members.len() == 0 && !self.is_synced();
+        let has_no_members_yet = self.members.len() == 0 && !self.is_ready();
         let is_joining = (!self.has_caught_up() || has_no_members_yet) && self.has_other_seeds();
 
         let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {

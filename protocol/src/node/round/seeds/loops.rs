@@ -56,8 +56,8 @@ impl Trials {
     }
 }
 
-/// Returns the duration of a trial. It ends between two rounds, so that the later one can bootstrap
-/// a cluster.
+/// Returns the duration of a trial. It ends between two rounds, so that the node can vouch from the
+/// later one.
 fn trial_time(config: &Config) -> Duration {
     (config.gossip_interval * 3 / 2).min(MAX_TRIAL)
 }
@@ -77,7 +77,7 @@ impl Node {
         let may_be_balancer =
             self.seeds.addrs.contains(&addr) && !self.own.addresses.is_own_socket(addr);
         if may_be_balancer {
-            if !self.is_synced() {
+            if !self.is_ready() {
                 let until = self.now + trial_time(&self.config);
                 self.seeds.trials.0.entry(addr).or_insert(Trial::Open { until });
             }
@@ -114,7 +114,7 @@ impl Node {
     /// Sends the next request of each open trial.
     pub(in crate::node) fn ask_seeds_on_trial(&mut self) {
         for addr in Vec::from_iter(self.seeds.trials.open()) {
-            if self.is_synced() || self.has_led_to_elder(&addr) == Some(true) {
+            if self.is_ready() || self.has_led_to_elder(&addr) == Some(true) {
                 self.seeds.trials.0.insert(addr, Trial::Ended);
                 continue;
             }
