@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat_protocol::__internal::suspicious_counts;
+use chitchat_protocol::__internal::{Inspector, suspicious_counts};
 use chitchat_protocol::{
     Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, PathInfo,
     Target, Timestamp, Transmit,
@@ -60,6 +60,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For this long after a start, peers may still deliver replies to the node's previous process,
 /// because a transport keeps its messages while it reconnects.
 const INHERITED_REPLY_TIME: Duration = Duration::from_secs(10);
+/// A node that is still not synced after this long logs what it is waiting for.
+const SLOW_SYNC: Duration = Duration::from_secs(60);
+/// The maximum number of members that this log line names.
+const MAX_NAMED: usize = 10;
 
 /// Drives a node until it is stopped or fails.
 pub(crate) struct Driver {
@@ -81,6 +85,8 @@ pub(crate) struct Driver {
     /// The rejections that need no log line, because they are recorded already or were expected.
     accounted_for: Counters,
     started_at: Instant,
+    /// When to report that the node is not synced, or `None` once that has been checked.
+    sync_check_due: Option<Instant>,
     #[cfg(feature = "metrics")]
     meter: meter::Meter,
     /// When to read the wall clock again. This is `None` in deterministic tests, where the node
@@ -137,6 +143,7 @@ impl Driver {
             rejections: FailureLog::default(),
             accounted_for: Counters::default(),
             started_at: Instant::now(),
+            sync_check_due: Some(Instant::now() + SLOW_SYNC),
             wall_clock_due: has_wall_clock.then_some(Timestamp::ZERO),
         }
     }
@@ -351,6 +358,7 @@ impl Driver {
         logging::write_events(&member_events, outputs.deaths, |line| self.limiter.allow(line, now));
         self.log_notices(&outputs.notices, now);
         self.log_failures(outputs.rejected);
+        self.log_slow_sync()?;
         self.address_checks.run(&self.shared, &mut self.limiter, now)?;
         #[cfg(feature = "metrics")]
         self.update_metrics(now)?;
@@ -394,6 +402,20 @@ impl Driver {
                 logging::write_notice(notice, is_listed, suppressed);
             }
         }
+    }
+
+    /// Logs what the node is waiting for, once, if it takes unusually long to be synced.
+    fn log_slow_sync(&mut self) -> Result<(), CloseReason> {
+        let is_due = self.sync_check_due.take_if(|due| *due <= Instant::now()).is_some();
+        if !is_due || self.shared.progress.borrow().synced {
+            return Ok(());
+        }
+
+        let mut obstacle = Inspector::new(&self.shared.core()?.node).sync_obstacle();
+        obstacle.nodes.truncate(MAX_NAMED);
+        let (waiting_for, nodes) = (obstacle.waiting_for, obstacle.nodes);
+        tracing::warn!(waiting_for, ?nodes, "not synced after a minute");
+        Ok(())
     }
 
     /// Writes the summaries of rejected and unsent messages, if they are due.

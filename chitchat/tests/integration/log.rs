@@ -7,12 +7,12 @@ use chitchat::transport::memory::MemoryNetwork;
 use chitchat::transport::{
     Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
-use chitchat::{ChitchatConfig, ChitchatConfigBuilder};
+use chitchat::{ChitchatConfig, ChitchatConfigBuilder, Limits};
 use chitchat_test_support::log::Log;
 use chitchat_test_support::size::quick_or_full;
 use tracing::Level;
 
-use crate::common::{live, soon, spawn_at, until, virtual_node};
+use crate::common::{live, noise, soon, spawn_at, until, virtual_node};
 
 fn record() -> Log {
     Log::start("", Level::INFO)
@@ -167,4 +167,31 @@ async fn unsolicited_replies_are_logged_unless_they_may_be_for_the_previous_proc
         assert_eq!(has_line, is_logged, "{logged:#?}");
     }
     assert_eq!(b.stats().protocol.rejected_unsolicited, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_not_synced_after_a_minute_says_once_what_it_is_waiting_for() {
+    let lines = record();
+    let network = MemoryNetwork::new(1);
+    let large = virtual_node("large").initial_key_values([("key", noise(1, 20_000))]);
+    let _large = spawn_at(&network, "10.0.0.1", large).await;
+    let _lost = spawn_at(&network, "10.0.0.2", virtual_node("lost").seeds(["10.0.0.9:7280"])).await;
+
+    let mut limits = Limits::default();
+    limits.max_bytes_per_node = 5_000;
+    let small = virtual_node("small").seeds(["10.0.0.1:7280"]).limits(limits);
+    let _small = spawn_at(&network, "10.0.0.3", small).await;
+
+    let reports_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let lines = lines.take().into_iter().map(|(_, line)| line);
+        lines.filter(|line| line.contains("not synced after a minute")).collect::<Vec<_>>()
+    };
+    assert_eq!(reports_after(59).await, [""; 0]);
+
+    let reports = reports_after(120).await;
+    assert_eq!(reports.len(), 2, "{reports:#?}");
+    assert!(reports.iter().any(|line| line.contains("a reply from a seed")), "{reports:#?}");
+    let names_state = |line: &String| line.contains("exceed the limits") && line.contains("large");
+    assert!(reports.iter().any(names_state), "{reports:#?}");
 }
