@@ -115,6 +115,17 @@ struct Tally<'a> {
     unconfirmed: Vec<(&'a NodeId, &'a Member)>,
 }
 
+/// The facts about this node that decide how long its leave waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Situation {
+    /// It has not joined yet, so it waits for its seeds.
+    pub(crate) is_joining: bool,
+    /// It does not send its log, so no peer can confirm.
+    pub(crate) is_observer: bool,
+    /// Assumed for members without a measured round-trip time.
+    pub(crate) usual_round_trip: Duration,
+}
+
 /// What the node should do next for its leave.
 #[derive(Debug)]
 pub(crate) struct Step {
@@ -221,14 +232,12 @@ impl Leave {
 
     /// Sets the outcome if the leave is complete or has timed out. Otherwise returns whom to ask.
     ///
-    /// The leave waits only for members that `may_answer`, and for the seeds if this node
-    /// `is_joining`. `usual_round_trip` is assumed for members without a measured round-trip time.
+    /// The leave waits only for members that `may_answer`.
     pub(crate) fn poll<'a>(
         &mut self,
         network: impl Network<'a>,
         may_answer: impl Fn(&Member) -> bool,
-        is_joining: bool,
-        usual_round_trip: Duration,
+        situation: Situation,
         rng: &mut impl RngExt,
     ) -> Step {
         let finished = Step { ask: Vec::new(), due: Timestamp::MAX };
@@ -236,6 +245,7 @@ impl Leave {
             return finished;
         }
 
+        let Situation { is_joining, is_observer, usual_round_trip } = situation;
         let now = network.now();
         let tally = self.tally(network, may_answer);
 
@@ -244,7 +254,14 @@ impl Leave {
         let awaits_seeds = is_joining && tally.confirmed == 0;
         let seed_deadline =
             awaits_seeds.then(|| self.answered_at + BOOTSTRAP_WAIT.of(self.interval));
-        let deadline = self.deadline(&tally, seed_deadline, usual_round_trip);
+
+        // Giving up on the last live witness would lose writes, and its silence may be an outage.
+        let awaits_first_witness = tally.confirmed == 0 && tally.needed > 0 && !is_observer;
+        let deadline = if awaits_first_witness {
+            self.ends_at
+        } else {
+            self.deadline(&tally, seed_deadline, usual_round_trip)
+        };
 
         let is_waiting = awaits_seeds || !tally.unconfirmed.is_empty();
         if tally.confirmed >= CONFIRMATIONS_NEEDED || !is_waiting || now >= deadline {

@@ -648,9 +648,12 @@ impl ChitchatHandle {
     /// Leaves the cluster gracefully, so that peers report this node as left instead of dead.
     ///
     /// Waits until three peers that are staying have all of this node's writes, or all such peers
-    /// if there are fewer. It gives up after 15 s, or earlier if no peer responds for two gossip
-    /// intervals plus a few round trips. A node that has not joined yet waits six intervals for its
-    /// seeds. Check the [`LeaveOutcome`]: without a confirmation, the last writes may be lost.
+    /// if there are fewer. Until the first has confirmed, it keeps trying for as long as a peer is
+    /// alive, up to 15 s. After that, it waits only about two gossip intervals for silent peers. A
+    /// node that has not joined yet waits six intervals for its seeds.
+    ///
+    /// Check the [`LeaveOutcome`]: if `needed` is above zero and `confirmed` is not, the node could
+    /// reach no peer in time, and its last writes may be lost.
     ///
     /// Any [broadcasts](Self::broadcast) that still need a relay are relayed first.
     ///

@@ -54,9 +54,11 @@ fn a_leave_that_nobody_hears_says_so() {
     sim.links.partition(&[3], &[0, 1, 2]);
     leave(&mut sim, 3);
     assert_eq!(sim.host(3).running().leave_outcome(), None);
-    sim.run_rounds(3);
-    let outcome = sim.host(3).running().leave_outcome().expect("over after two intervals");
-    assert_eq!((outcome.confirmed, outcome.needed), (0, 3));
+    sim.run_rounds(4);
+    assert_eq!(sim.host(3).running().leave_outcome(), None, "its peers are still alive");
+    sim.run_rounds(26);
+    let outcome = sim.host(3).running().leave_outcome().expect("over after 15 s");
+    assert!(outcome.confirmed == 0 && outcome.needed > 0, "{outcome:?}");
     sim.run_rounds(10);
     assert!(sim.all_give("node-3", Some(NodeStatus::Dead)));
 }

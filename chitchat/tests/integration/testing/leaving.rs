@@ -105,14 +105,15 @@ fn a_lone_leave_takes_one_round_trip() {
 }
 
 #[test]
-fn when_all_nodes_leave_each_is_soon_done_and_none_claims_a_confirmation() {
+fn when_all_nodes_leave_each_is_done_before_its_limit_and_none_claims_a_confirmation() {
     for nodes in quick_or_full(vec![3, 10], vec![3, 10, 20]) {
         for_each_seed(2, async |seed| {
             let cluster = cluster(seed, nodes, 1..3).await;
             let begin = cluster.elapsed();
             let outcomes = leave(&cluster, 0..cluster.len(), "word", Duration::ZERO).await;
             assert!(outcomes.iter().all(|outcome| outcome.confirmed == 0), "{outcomes:?}");
-            assert!(cluster.elapsed() - begin < 2_500 * MS, "{outcomes:?}\n{}", cluster.report());
+            // A node that has missed another's leave waits until it has marked that one dead.
+            assert!(cluster.elapsed() - begin < 12_000 * MS, "{outcomes:?}\n{}", cluster.report());
         });
     }
 }
@@ -166,4 +167,23 @@ fn a_leave_says_so_if_neither_a_seed_nor_a_dead_member_has_answered() {
             assert_eq!((outcome.confirmed, outcome.needed), (0, 1));
         }
     });
+}
+
+#[test]
+fn a_leave_outlasts_an_outage_that_marks_no_node_dead() {
+    for nodes in [2, 5] {
+        for_each_seed(quick_or_full(2, 10), async |seed| {
+            let mut cluster = cluster(seed, nodes, 1..3).await;
+            let node = cluster.node(1).clone();
+            cluster.isolate(1);
+            node.set("last", "word").unwrap();
+
+            let outage = async {
+                cluster.run_for(2_000 * MS).await;
+                cluster.heal();
+            };
+            let outcome = tokio::join!(node.leave(), outage).0.unwrap();
+            assert!(outcome.confirmed > 0, "{outcome:?}");
+        });
+    }
 }

@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use crate::digest::LogState;
 use crate::id::NodeId;
-use crate::leave::{Leave, LeaveOutcome};
+use crate::leave::{Leave, LeaveOutcome, Situation};
 use crate::log::{KEY_STATUS, STATUS_LEFT};
 use crate::members::Member;
 use crate::message::GossipKind;
@@ -27,8 +27,9 @@ impl Node {
     /// Keep driving the node until [`Node::leave_outcome`] returns `Some`. That happens when:
     ///
     /// - three peers that stay in the cluster, or all if there are fewer, have all of its writes;
-    /// - the remaining peers have been silent for two gossip intervals and a few round trips, or
-    ///   for six intervals if the node has not [caught up](Node::has_caught_up); or
+    /// - one has them, or none is alive, and the others have been silent for two gossip intervals
+    ///   and a few round trips. A node that has not [caught up](Node::has_caught_up) waits six
+    ///   intervals for its seeds; or
     /// - 15 s have passed.
     ///
     /// A leave cannot be undone, and further calls have no effect. Writes now fail with
@@ -89,12 +90,14 @@ impl Node {
         // A join that has timed out ends with any reply, even one without room for the seed's log.
         let has_no_members_yet = self.members.len() == 0 && !self.is_ready();
         let is_joining = (!self.has_caught_up() || has_no_members_yet) && self.has_other_seeds();
+        let is_observer = self.own.is_observer();
+        let situation = Situation { is_joining, is_observer, usual_round_trip };
 
         let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {
             return;
         };
         let may_answer = |member: &Member| partners.may_answer(member);
-        let step = leave.poll(view, may_answer, is_joining, usual_round_trip, rng);
+        let step = leave.poll(view, may_answer, situation, rng);
         self.timers.set(Timer::Leave, step.due);
 
         self.own.seal(&self.config);

@@ -100,12 +100,12 @@ fn a_node_that_has_left_goes_on_with_its_rounds_but_not_with_its_heartbeat() {
 
     let rounds = node.counters().rounds;
     node.leave(now);
-    (1..4).for_each(|later| node.handle_timeout(now + INTERVAL * later));
+    (1..31).for_each(|later| node.handle_timeout(now + INTERVAL * later));
     assert!(node.leave_outcome().is_some(), "nobody answers");
 
     let heartbeat = node.own.identity.heartbeat;
-    (4..10).for_each(|later| node.handle_timeout(now + INTERVAL * later));
-    assert_eq!(node.counters().rounds, rounds + 9);
+    (31..37).for_each(|later| node.handle_timeout(now + INTERVAL * later));
+    assert_eq!(node.counters().rounds, rounds + 36);
     assert_eq!(node.own.identity.heartbeat, heartbeat);
 }
 
