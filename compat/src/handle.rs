@@ -88,14 +88,17 @@ async fn supervise(
             command = commands.recv() => match command {
                 Some(Command::Gossip(addr)) => nodes.gossip(addr),
                 Some(Command::Shutdown) | None => break,
-                Some(Command::Abort) => bail!("the node was aborted"),
+                Some(Command::Abort) => {
+                    nodes.native.abort().await;
+                    bail!("the node was aborted");
+                }
             },
             outcome = nodes.ended() => return outcome,
             Some(Err(error)) = tasks.join_next() => return Err(error.into()),
         }
     }
 
-    // Apply the last writes, so that the node pushes them as it stops.
+    // Apply the last writes, so that the node hands them over as it stops.
     if let Ok(view) = timeout(LAST_FLUSH_TIMEOUT, view.lock()).await {
         view.writes.flush(&nodes.native, &|_| true);
     }
@@ -152,7 +155,9 @@ impl ChitchatHandle {
         self.send(Command::Gossip(addr))
     }
 
-    /// Stops the node, and waits until its ports are free. Other nodes see a failure, unless it has
+    /// Stops the node once a peer has its last write, and waits until its ports are free.
+    ///
+    /// Other nodes see a failure, unless it has
     /// [left](chitchat::ChitchatHandle::leave) before.
     ///
     /// # Errors

@@ -16,6 +16,9 @@
 //! sure that its witnesses have the logs of the members that left shortly before it. A node that
 //! leaves right after its start has no members to ask yet, and waits for its seeds.
 //!
+//! A node that stops without announcing a leave hands over its log in the same way. Its peers
+//! cannot tell that it stops, so any live one that has the last write counts as a witness.
+//!
 //! [`Leave`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
 //! sends nothing.
 
@@ -61,6 +64,15 @@ pub struct LeaveOutcome {
     pub needed: usize,
 }
 
+/// What the witnesses have to confirm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// They have the entire log, which ends with the leave, and are not leaving themselves.
+    Leave,
+    /// They have the log up to this version. The node stops without announcing a leave.
+    Stop { version: u64 },
+}
+
 /// The progress of the leave with one peer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Witness {
@@ -89,6 +101,7 @@ enum Priority {
 /// The outcome never changes once it is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Leave {
+    goal: Goal,
     /// This node's gossip interval.
     interval: Duration,
     /// When the leave times out, even if it is making progress.
@@ -136,7 +149,7 @@ pub(crate) struct Step {
 }
 
 impl Leave {
-    pub(crate) fn new(members: &Members, interval: Duration, now: Timestamp) -> Leave {
+    pub(crate) fn new(goal: Goal, members: &Members, interval: Duration, now: Timestamp) -> Leave {
         let mut recent_leavers: Vec<_> = members
             .gossiped()
             .filter(|(_, member)| member.has_left() && member.changed_at > now - MAX_LEAVE_TIME)
@@ -146,6 +159,7 @@ impl Leave {
         recent_leavers.truncate(MAX_RECENT_LEAVERS);
 
         Leave {
+            goal,
             interval,
             ends_at: now + MAX_LEAVE_TIME,
             announced_at: now,
@@ -157,14 +171,19 @@ impl Leave {
         }
     }
 
-    /// Discards all confirmations, because the leave was announced in a log that no peer has yet.
+    /// Discards all confirmations, because the goal refers to a log that no peer has yet.
     ///
     /// That happens again if the node changes its incarnation. The overall timeout keeps running.
-    pub(crate) fn restart(&mut self, now: Timestamp) {
+    pub(crate) fn restart(&mut self, goal: Goal, now: Timestamp) {
+        self.goal = goal;
         self.witnesses.clear();
         self.announced_at = now;
         self.answered_at = now;
         self.next_ask_at = now;
+    }
+
+    pub(crate) fn is_announced(&self) -> bool {
+        self.goal == Goal::Leave
     }
 
     pub(crate) fn outcome(&self) -> Option<LeaveOutcome> {
@@ -224,6 +243,10 @@ impl Leave {
     /// Only the peer's own log shows the latter, so this node must have that log up to the version
     /// in the reply.
     fn has_confirmed(&self, peer: &NodeId, member: &Member) -> bool {
+        if let Goal::Stop { version } = self.goal {
+            return member.is_live() && member.contact.acknowledged >= version;
+        }
+
         let witness = self.witness(peer);
         witness.answered_by == Some(member.incarnation)
             && witness.own_version_when_complete.is_some_and(|version| member.version() >= version)
@@ -251,7 +274,7 @@ impl Leave {
 
         // The round-trip time to a seed is unknown, so it gets as long as a new node searches for
         // an existing cluster.
-        let awaits_seeds = is_joining && tally.confirmed == 0;
+        let awaits_seeds = self.is_announced() && is_joining && tally.confirmed == 0;
         let seed_deadline =
             awaits_seeds.then(|| self.answered_at + BOOTSTRAP_WAIT.of(self.interval));
 
@@ -264,7 +287,8 @@ impl Leave {
         };
 
         let is_waiting = awaits_seeds || !tally.unconfirmed.is_empty();
-        if tally.confirmed >= CONFIRMATIONS_NEEDED || !is_waiting || now >= deadline {
+        let is_complete = self.is_announced() && tally.confirmed >= CONFIRMATIONS_NEEDED;
+        if is_complete || !is_waiting || now >= deadline {
             // A timeout must not look like a success, even if only seeds or dead peers were asked.
             let needed = if is_waiting { tally.needed.max(1) } else { tally.needed };
             self.outcome = Some(LeaveOutcome { confirmed: tally.confirmed, needed });
@@ -295,11 +319,17 @@ impl Leave {
         let expected = unconfirmed.iter().filter(|(_, member)| is_expected(member)).count();
         let needed = (confirmed.len() + expected).min(CONFIRMATIONS_NEEDED);
 
-        if needed == 0 {
+        if needed == 0 && self.is_announced() {
             // Without any live peer, ask the dead ones, because a partition may just have healed.
             unconfirmed.retain(|(_, member)| member.status != NodeStatus::ScheduledForDeletion);
         } else {
             unconfirmed.retain(|(_, member)| is_expected(member));
+        }
+
+        // Those that have confirmed a stop may all be stopping too, so let the others finish that
+        // have been asked, or are fetching the log.
+        if !self.is_announced() && confirmed.len() >= CONFIRMATIONS_NEEDED {
+            unconfirmed.retain(|(peer, _)| self.witnesses.contains_key(*peer));
         }
 
         Tally { confirmed: confirmed.len(), needed, unconfirmed }
@@ -350,7 +380,10 @@ impl Leave {
             timer_start = timer_start.min(silent_since);
         }
 
-        let timeout = (round_trip * LEAVE_ROUND_TRIPS).max(LEAVE_SILENCE.of(self.interval));
+        // In a stop, a silent witness has often just stopped too, because it cannot announce that.
+        let min_timeout =
+            if self.is_announced() { LEAVE_SILENCE.of(self.interval) } else { Duration::ZERO };
+        let timeout = (round_trip * LEAVE_ROUND_TRIPS).max(min_timeout);
         let deadline = timer_start + timeout;
 
         // A peer that has answered may be fetching the log, and waiting for a lost packet.

@@ -166,9 +166,19 @@ impl Driver {
         let mut woken_at = self.shared.clock.now();
         let mut worked = Duration::ZERO;
         loop {
+            if self.shared.is_aborted() {
+                return Ok(CloseReason::Shutdown);
+            }
+            let stop = self.shared.stop_requested();
+            if stop.is_some() {
+                self.shared.core()?.node.prepare_stop(self.shared.clock.now());
+            }
+
             self.settle()?;
             self.reap_tasks();
-            if let Some(reason) = self.shared.stop_requested() {
+            if let Some(reason) = stop
+                && self.shared.core()?.node.may_stop()
+            {
                 self.push_last_writes()?;
                 return Ok(reason);
             }
@@ -198,7 +208,7 @@ impl Driver {
         }
     }
 
-    /// Sends the writes that are waiting for their push, which would otherwise be lost.
+    /// Sends the writes that are still waiting for their push.
     fn push_last_writes(&mut self) -> Result<(), CloseReason> {
         let transmits = {
             let mut core = self.shared.core()?;

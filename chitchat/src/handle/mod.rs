@@ -732,20 +732,30 @@ impl ChitchatHandle {
 
     /// Stops the node and closes its transport.
     ///
-    /// Writes that are waiting for their push are pushed once, and queued messages are sent within
-    /// a time limit. The ports are free when this returns. Calling it again has no effect.
+    /// If a peer is alive but none is known to have the last write, the node first keeps running
+    /// until it has handed that write over, for at most 15 s. Further writes are rejected. It does
+    /// not wait again after a [`leave`](Self::leave), without which peers report it as failed.
     ///
-    /// This does not wait for replies, so the last writes may still be lost, especially large ones.
-    /// Only [`leave`](Self::leave) confirms their delivery. Unless you call it first, peers also
-    /// report the node as failed.
+    /// The ports are free when this returns. Calling it again has no effect, and once it has been
+    /// polled, the node stops even if the future is dropped.
     ///
     /// # Errors
     ///
     /// Returns [`Error::Closed`] if the node had already stopped because of a failure.
     pub async fn shutdown(&self) -> Result<(), Error> {
+        self.flush_deferred(|_| true);
         self.shared().request_stop(StopRequest::Shutdown);
         let reason = self.closed().await;
         if reason.is_orderly() { Ok(()) } else { Err(Error::Closed { reason }) }
+    }
+
+    /// Stops the node immediately, as a crash would, and waits until its ports are free.
+    ///
+    /// Use this in tests. Writes that no peer has received yet are lost. It also cuts a
+    /// [`shutdown`](Self::shutdown) short.
+    pub async fn abort(&self) {
+        self.shared().request_stop(StopRequest::Abort);
+        self.closed().await;
     }
 
     /// Waits until the node has stopped, and returns the reason.

@@ -49,11 +49,14 @@ const ATTEMPTS_BEFORE_PRECEDENCE: usize = 2;
 const RUN: u8 = 0;
 const STOP_DROPPED: u8 = 1;
 const STOP_SHUTDOWN: u8 = 2;
+const STOP_ABORT: u8 = 3;
 
 /// The reason why the application wants the node to stop.
 pub(crate) enum StopRequest {
     HandlesDropped,
     Shutdown,
+    /// Like a shutdown, but without handing over the last writes.
+    Abort,
 }
 
 /// The milestones that the application can wait for.
@@ -185,7 +188,9 @@ impl Shared {
         action: impl FnOnce(&mut Node, Timestamp) -> T,
     ) -> Result<T, CloseReason> {
         self.lock.admit_write();
-        self.with_core(|core, now| (action(&mut core.node, now), core.publish_own(self)))
+        self.with_core_unless_stopping(|core, now| {
+            (action(&mut core.node, now), core.publish_own(self))
+        })
     }
 
     /// Applies writes atomically, and returns how many keys changed.
@@ -201,7 +206,7 @@ impl Shared {
 
         self.lock.admit_write();
         loop {
-            let committed = self.with_core(|core, now| {
+            let committed = self.with_core_unless_stopping(|core, now| {
                 let committed = draft.commit(&mut core.node, now);
                 let needs_preparation = committed == Ok(None);
                 if needs_preparation {
@@ -230,6 +235,22 @@ impl Shared {
                 own_turn.take_precedence();
             }
         }
+    }
+
+    /// Like [`with_core`](Self::with_core), but fails once a stop has been requested.
+    ///
+    /// The check is under the lock, so that every write that succeeds is handed over to a peer.
+    fn with_core_unless_stopping<T>(
+        &self,
+        action: impl FnOnce(&mut Core, Timestamp) -> (T, Publication),
+    ) -> Result<T, CloseReason> {
+        self.with_core(|core, now| match self.stop_requested() {
+            Some(reason) => (Err(reason), Publication::default()),
+            None => {
+                let (outcome, publication) = action(core, now);
+                (Ok(outcome), publication)
+            }
+        })?
     }
 
     /// Calls `action` under the lock. The action must publish its own changes.
@@ -300,6 +321,7 @@ impl Shared {
         let request = match request {
             StopRequest::HandlesDropped => STOP_DROPPED,
             StopRequest::Shutdown => STOP_SHUTDOWN,
+            StopRequest::Abort => STOP_ABORT,
         };
         self.stop.fetch_max(request, Ordering::AcqRel);
         self.wake.notify_one();
@@ -312,6 +334,10 @@ impl Shared {
             STOP_DROPPED => Some(CloseReason::HandlesDropped),
             _ => Some(CloseReason::Shutdown),
         }
+    }
+
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.stop.load(Ordering::Acquire) == STOP_ABORT
     }
 
     /// Marks the node as stopped, and notifies all waiters. Only the first call has an effect.

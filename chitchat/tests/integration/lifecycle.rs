@@ -286,7 +286,7 @@ async fn last_write_arrives(writes: u64, len: usize, stop: impl AsyncFnOnce(Chit
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_stops_pushes_the_writes_that_it_has_held_back() {
-    for (writes, len) in [(1, 10), (2, 10), (150, 900)] {
+    for (writes, len) in [(1, 10), (2, 10), (150, 900), (1, 60_000)] {
         last_write_arrives(writes, len, async |node| node.shutdown().await.unwrap()).await;
         last_write_arrives(writes, len, async |node| drop(node)).await;
     }

@@ -150,6 +150,18 @@ impl Layout {
         }
     }
 
+    /// Returns the position of the member at a place, if the digest covers it.
+    pub(crate) fn position(&self, place: usize) -> Option<u32> {
+        let position = match &self.places {
+            Places::Run(run) => run.contains(&place).then(|| place - run.start)?,
+            Places::List(list) => {
+                let place = u32::try_from(place).ok()?;
+                list.iter().position(|listed| *listed == Some(place))?
+            }
+        };
+        u32::try_from(position).ok()
+    }
+
     /// Returns the member at a position, unless it is unknown or out of range.
     pub(crate) fn member(&self, position: u32) -> Option<&SetMember> {
         self.set.get(self.place(position)?)

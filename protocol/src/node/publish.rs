@@ -202,7 +202,7 @@ impl Node {
         for node_id in nodes {
             let old = self.published.nodes.get(&node_id);
             let state =
-                self.view().node_state(&node_id, self.leaving.is_some(), old, self.trash.bin());
+                self.view().node_state(&node_id, self.has_announced_leave(), old, self.trash.bin());
 
             // A member that was listed, but has no state to show now, has restarted.
             if state.is_some() || self.members.get(&node_id).is_none() {

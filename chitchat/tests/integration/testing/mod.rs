@@ -12,4 +12,5 @@ mod paused_leases;
 mod rough_starts;
 mod seeds;
 mod states;
+mod stopping;
 mod tasks;

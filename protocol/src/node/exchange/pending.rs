@@ -85,6 +85,8 @@ pub(crate) struct Pending {
     pub(crate) layout: Option<Layout>,
     /// Smoothed round-trip time to the peer, if known.
     pub(crate) round_trip: Option<Duration>,
+    /// The version of this node's log that the request's header announced.
+    pub(crate) own_version: u64,
     /// The node that is replying, or `None` until the first part arrives.
     pub(crate) responder: Option<ValidatedPeer>,
     /// When the request was sent, and which parts of the reply have arrived.
@@ -136,6 +138,7 @@ impl Pending {
             end,
             layout: Some(layout),
             round_trip: None,
+            own_version: 0,
             responder: None,
             reply: Arrivals::new(now),
             has_newer_logs: false,

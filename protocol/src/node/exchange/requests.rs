@@ -335,6 +335,7 @@ impl Node {
             let mut pending =
                 Pending::new(target.clone(), purpose, options, start, end, layout, self.now);
             pending.round_trip = round_trip;
+            pending.own_version = self.announced_version();
             self.exchanges.open(nonce, pending);
             self.watch_exchange(nonce);
             self.transmit(target.node_id.as_deref(), target.clone(), bytes);

@@ -119,7 +119,8 @@ impl Node {
         self.update_own_timer();
         self.timers.stop(Timer::Yield);
         self.out.dirty.insert(self.config.node_id.clone());
-        self.announce_leave();
+        self.forget_acknowledgements();
+        self.restart_leave();
         self.out.notify(Notice::GenerationBumped { from, to: self.own.identity.incarnation });
     }
 

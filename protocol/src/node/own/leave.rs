@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use crate::digest::LogState;
 use crate::id::NodeId;
-use crate::leave::{Leave, LeaveOutcome, Situation};
+use crate::leave::{Goal, Leave, LeaveOutcome, Situation};
 use crate::log::{KEY_STATUS, STATUS_LEFT};
 use crate::members::Member;
 use crate::message::GossipKind;
@@ -37,9 +37,10 @@ impl Node {
     /// others for as long as you drive it.
     pub fn leave(&mut self, now: Timestamp) {
         self.advance(now);
-        if self.leaving.is_none() {
-            self.leaving = Some(Leave::new(&self.members, self.config.gossip_interval, self.now));
-            self.announce_leave();
+        if !self.has_announced_leave() {
+            let interval = self.config.gossip_interval;
+            self.leaving = Some(Leave::new(Goal::Leave, &self.members, interval, self.now));
+            self.restart_leave();
         }
     }
 
@@ -47,13 +48,22 @@ impl Node {
     ///
     /// Once there is a result, you can drop the node.
     pub fn leave_outcome(&self) -> Option<LeaveOutcome> {
-        self.leaving.as_ref()?.outcome()
+        self.leaving.as_ref().filter(|leave| leave.is_announced())?.outcome()
     }
 
-    /// If this node is leaving, announces that under its current incarnation.
-    pub(in crate::node) fn announce_leave(&mut self) {
+    pub(in crate::node) fn has_announced_leave(&self) -> bool {
+        self.leaving.as_ref().is_some_and(Leave::is_announced)
+    }
+
+    /// If this node is leaving or stopping, hands over the log of its current incarnation.
+    pub(in crate::node) fn restart_leave(&mut self) {
         let Some(leave) = &mut self.leaving else { return };
-        leave.restart(self.now);
+        if !leave.is_announced() {
+            leave.restart(Goal::Stop { version: self.own.log.version() }, self.now);
+            return self.continue_leave();
+        }
+
+        leave.restart(Goal::Leave, self.now);
         self.own.log.set_reserved(KEY_STATUS, STATUS_LEFT, self.now);
         self.out.dirty.insert(self.config.node_id.clone());
         self.continue_leave();
@@ -141,7 +151,7 @@ impl Node {
         let request = GossipPlan::new(role, header, options.version, tail, budget);
         let encoded = self.encode(peer, GossipPlan { have: Some(have), ..request });
 
-        let pending = Pending::new(
+        let mut pending = Pending::new(
             target.clone(),
             Purpose::Leave,
             options,
@@ -150,6 +160,7 @@ impl Node {
             layout,
             self.now,
         );
+        pending.own_version = self.announced_version();
         self.exchanges.open(nonce, pending);
         self.watch_exchange(nonce);
         self.send(peer, &target, encoded);

@@ -5,6 +5,7 @@ pub(super) mod conflict;
 pub(super) mod credential;
 pub(super) mod identity;
 pub(super) mod leave;
+mod stop;
 pub(super) mod wall_clock;
 pub(super) mod writes;
 

@@ -154,7 +154,7 @@ impl Node {
     ) -> Result<T, E> {
         // A write does not show that the driver is running, so pauses are not detected here.
         self.now = self.now.max(now);
-        if self.leaving.is_some() {
+        if self.has_announced_leave() {
             return Err(WriteError::Left.into());
         }
 
