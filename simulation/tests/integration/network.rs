@@ -1,6 +1,6 @@
 //! Random faults with complete nodes. Every snapshot is checked against the owners' writes and the
-//! running processes, and every step against the limits. After the faults end, all nodes must agree
-//! within a limited time.
+//! running processes, and every step against the limits. After the faults end, all nodes must agree,
+//! and be synced, within a limited time.
 //!
 //! `CHITCHAT_SIM_SEED=n` runs one seed, `CHITCHAT_SIM_SEEDS=n` changes their number, and
 //! `CHITCHAT_SIM_NODES=n` sets the number of nodes.
@@ -42,6 +42,8 @@ fn random_faults_bring_back_no_deleted_key_and_lose_no_unchanged_one() {
         sim.expect_within(8, "the states are equal again", Sim::all_equal);
         let deaths = sim.false_deaths_since(calm_since);
         assert!(deaths.is_empty(), "deaths in the calm: {deaths:?}: {}", sim.describe());
+        // A node that has lost its cluster while joining waits 120 rounds for it.
+        sim.expect_synced(140);
         storm.check_limits();
         let sim = &storm.sim;
         assert!(sim.checker.as_ref().is_some_and(|checker| checker.checked > 0));

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chitchat_simulation::{HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{HostId, Links, Sim, for_seeds, text_of};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 /// Partitions two seeds, of which the second then writes. Starts a node that reaches only the first.
 fn start_between_partitioned_seeds(seed: u64) -> (Sim, HostId) {
@@ -46,6 +48,7 @@ fn a_node_is_not_synced_while_a_live_member_exceeds_its_limits() {
     sim.run_rounds(60);
     assert!(sim.host(new).running().has_caught_up());
     assert!(!sim.host(new).running().is_synced());
+    assert_eq!(sim.unsynced(), [0; 0], "the checker excuses it");
 
     sim.set(1, "key", "small");
     sim.expect_within(60, "it is synced", |sim| sim.host(new).running().is_synced());
@@ -69,4 +72,57 @@ fn a_node_keeps_probing_the_members_that_its_seed_reports_as_dead_while_some_are
         sim.expect_within(10, "the join", |sim| sim.host(new).running().has_caught_up());
         assert_eq!(sim.host(new).live(), hosts.len() + 1);
     });
+}
+
+/// Starts nodes together, with the first three as their seeds.
+fn start_together(sim: &mut Sim, count: usize) {
+    for index in 0..count {
+        let host = sim.add_host(Sim::config(&format!("node-{index}")), &[0, 1, 2]);
+        sim.start(host);
+    }
+}
+
+#[test]
+fn nodes_that_start_on_busy_hosts_are_synced_once_the_network_is_calm() {
+    for_seeds(100, |seed| {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut sim = Sim::new(seed);
+        sim.links.delay = Duration::from_millis(1)..Duration::from_millis(300);
+        start_together(&mut sim, 10);
+
+        for _ in 0..500 {
+            for host in 0..10 {
+                if !sim.is_stopped(host) && rng.random_bool(0.1) {
+                    sim.stop_for(host, Duration::from_millis(rng.random_range(0..600)));
+                }
+            }
+            sim.run_for(Duration::from_millis(10));
+        }
+
+        sim.links = Links::default();
+        sim.expect_within(20, "all see all", Sim::all_see_all);
+        sim.expect_synced(40);
+    });
+}
+
+#[test]
+#[should_panic(expected = "hosts [0, 1, 2] are not synced")]
+fn the_checker_reports_nodes_that_see_each_other_and_are_not_synced_in_time() {
+    let mut sim = Sim::new(1);
+    start_together(&mut sim, 3);
+    sim.expect_within(2, "all see all", Sim::all_see_all);
+    // Seeds that start together wait for six rounds.
+    sim.expect_synced(2);
+}
+
+#[test]
+fn the_checker_excuses_a_node_that_reaches_no_seed_but_not_a_first_node() {
+    let mut sim = Sim::cluster(1, 1);
+    let lost = sim.add_host(Sim::config("lost"), &[0]);
+    sim.links.partition(&[0], &[lost]);
+    sim.start(lost);
+    assert_eq!(sim.unsynced(), [0]);
+
+    sim.expect_synced(8);
+    assert!(!sim.host(lost).is_synced());
 }

@@ -11,7 +11,7 @@ fn nodes_that_start_in_the_order_of_their_balancer_form_one_cluster() {
             let mut harness = Harness::new(seed);
             harness.balance(Balancing::RoundRobin, &Vec::from_iter(0..count));
             harness.start_in_turn(count, &[BALANCER], gap);
-            harness.expect_correct_starts(3 * SECOND);
+            harness.expect_new_cluster(3 * SECOND);
             harness.sim.expect_within(4, "one cluster", Sim::all_see_all);
         }
     });
@@ -53,7 +53,7 @@ fn a_first_node_behind_a_balancer_soon_stops_asking_itself() {
         let mut harness = Harness::new(seed);
         harness.balance(Balancing::RoundRobin, &[0]);
         harness.start_new(&[BALANCER]);
-        harness.expect_correct_starts(SECOND);
+        harness.expect_new_cluster(SECOND);
         harness.run_for(60 * SECOND);
         assert!(harness.sim.traffic.messages < 40, "{:?}", harness.sim.traffic);
     });

@@ -41,6 +41,11 @@ pub(crate) const ALL: &[Case] = &[
     ("rolling restart of 5 with 3 seeds, after crashes", |harness| {
         rolling_restart(harness, Sim::kill)
     }),
+    ("restart of the only seed of 5", restart_of_only_seed),
+    ("join, the only seed has just restarted", |harness| {
+        restart_of_only_seed(harness);
+        harness.start_new(&first(1));
+    }),
     ("load balancer, join", |harness| join_through(harness, &[0, 1, 2, 3], &[BALANCER])),
     ("load balancer, join, sent to itself first", |harness| {
         join_through(harness, &[3, 0, 1, 2], &[BALANCER]);
@@ -104,6 +109,13 @@ fn rolling_restart(harness: &mut Harness, stop: Stop) {
         harness.start(host);
         harness.run_for(5 * SECOND);
     }
+}
+
+fn restart_of_only_seed(harness: &mut Harness) {
+    harness.settle(5, &first(1));
+    harness.sim.kill(0);
+    harness.run_for(5 * SECOND);
+    harness.start(0);
 }
 
 fn behind_balancer(harness: &mut Harness, count: usize, gap: Duration) {

@@ -14,6 +14,7 @@ pub(crate) const BALANCER: SocketAddr =
 #[derive(Debug)]
 pub(crate) struct Start {
     pub(crate) took: Duration,
+    pub(crate) ready_after: Duration,
     pub(crate) is_correct: bool,
 }
 
@@ -21,6 +22,7 @@ pub(crate) struct Start {
 struct Starting {
     host: HostId,
     since: Timestamp,
+    ready_at: Option<Timestamp>,
     /// The nodes that were running at its start.
     older: Vec<HostId>,
 }
@@ -65,7 +67,7 @@ impl Harness {
 
     pub(crate) fn start(&mut self, host: HostId) {
         let older = self.sim.running().map(|(host, _)| host).collect();
-        self.starting.push(Starting { host, since: self.sim.now(), older });
+        self.starting.push(Starting { host, since: self.sim.now(), ready_at: None, older });
         self.start_unrecorded(host);
     }
 
@@ -124,16 +126,34 @@ impl Harness {
         }
     }
 
+    /// Checks that the nodes of a new cluster are ready within `limit`, and synced soon after the
+    /// six intervals in which they wait for a running one.
+    #[track_caller]
+    pub(crate) fn expect_new_cluster(&mut self, limit: Duration) {
+        for start in self.finish() {
+            let is_in_time = start.ready_after <= limit && start.took <= 4_100 * MS;
+            assert!(start.is_correct && is_in_time, "{start:?}: {}", self.sim.describe());
+        }
+    }
+
     fn step(&mut self) {
         let Harness { sim, starting, starts } = self;
         sim.run_for(MS);
-        starting.retain(|starting| {
-            let node = sim.host(starting.host).running();
-            // The condition of `ChitchatHandle::synced`.
-            let is_synced = node.is_synced() || node.is_its_only_seed();
+        starting.retain_mut(|starting| {
+            let host = sim.host(starting.host);
+            if !host.is_ready() {
+                return true;
+            }
+
+            let ready_after = starting.ready_at.get_or_insert(sim.now()).since(starting.since);
+            let is_synced = host.is_synced();
             if is_synced {
                 let took = sim.now().since(starting.since);
-                starts.push(Start { took, is_correct: has_correct_view(sim, starting) });
+                starts.push(Start {
+                    took,
+                    ready_after,
+                    is_correct: has_correct_view(sim, starting),
+                });
             }
             !is_synced
         });
