@@ -40,6 +40,16 @@
 //! | check that a test can fail | [`find_failure`] |
 //! | test code that only reads snapshots | [`NodeStateBuilder`], [`snapshot`] |
 //!
+//! # Other simulators
+//!
+//! To use a simulator such as turmoil, build a custom transport on its sockets. Runs are
+//! reproducible if you:
+//!
+//! - Call `tokio_clock()` on each node's configuration builder, so that it follows simulated time.
+//! - Set `random_seed` and `generation_id`, which otherwise come from the operating system and the
+//!   wall clock. Use a different seed for each node and each restart, and increase the generation.
+//! - Write to a node only from inside its simulated host.
+//!
 //! # Determinism
 //!
 //! All randomness in the nodes and the network is derived from the seed, tokio runs one task at a
