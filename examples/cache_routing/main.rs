@@ -116,7 +116,7 @@ async fn main() -> Result<(), Error> {
     print_routes(&view, &filters.current());
 
     println!("\nCache c fails, and its values disappear once that is detected:");
-    c.shutdown().await?; // without `leave`, this looks like a crash
+    c.abort().await; // like a crash
     let view = caches.wait_for(|caches| caches.get("c", DESCRIPTOR).is_none()).await?;
     print_routes(&view, &filters.current());
     Ok(())

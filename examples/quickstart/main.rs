@@ -93,9 +93,9 @@ async fn run(args: &Args) -> Result<(), Failure> {
     let is = |state: &ClusterStateSnapshot, node: &ChitchatHandle, status: NodeStatus| {
         state.node(&node.id().node_id).is_some_and(|node| node.status() == status)
     };
-    // Without `leave`, a shutdown looks like a crash.
+    // An abort looks like a crash.
     let victim = nodes.remove(count - 1);
-    victim.shutdown().await?;
+    victim.abort().await;
     let took = until("fail", &nodes, |state| is(state, &victim, NodeStatus::Dead)).await?;
     report("failed_ms", took, "the last node is killed, and the others mark it dead");
 

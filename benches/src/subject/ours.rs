@@ -119,8 +119,7 @@ impl Subject for Ours {
     }
 
     async fn kill(node: ChitchatHandle) {
-        // Without leaving: nobody is told. Fails only if the node has ended already.
-        let _ = node.shutdown().await;
+        node.abort().await;
     }
 
     async fn live(node: &ChitchatHandle) -> usize {

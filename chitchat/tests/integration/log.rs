@@ -55,7 +55,7 @@ async fn a_peer_that_stays_down_is_one_warning_per_state_change() {
     assert_eq!(joined.iter().filter(|(_, line)| line.contains("node joined")).count(), 6);
     assert!(joined.iter().all(|(level, _)| *level == Level::INFO), "{joined:#?}");
 
-    c.shutdown().await.unwrap();
+    c.abort().await;
     tokio::time::sleep(Duration::from_secs(quick_or_full(400, 3_600))).await;
     let down = lines.take();
     let warnings: Vec<_> = down.iter().filter(|(level, _)| *level == Level::WARN).collect();
@@ -82,7 +82,7 @@ async fn a_member_that_restarts_all_the_time_neither_fills_the_log_nor_hides_oth
         let node = spawn_at(&network, ip, config).await;
         let id = node.id();
         until(&a, "it is known", |now| now.node(name).is_some_and(|it| *it.id() == id)).await;
-        node.shutdown().await.unwrap();
+        node.abort().await;
     };
     for generation in 1..=100 {
         start("restless", "10.0.0.2", generation).await;
@@ -156,7 +156,7 @@ async fn unsolicited_replies_are_logged_unless_they_may_be_for_the_previous_proc
     let b = spawn_at(&network, "10.0.0.2", virtual_node("b").seeds(["10.0.0.9:7280"])).await;
     relay.send(&Destination::addr(a_addr), soon("b asks", next_from(b_addr)).await).unwrap();
     let reply = soon("a replies", next_from(a_addr)).await;
-    b.shutdown().await.unwrap();
+    b.abort().await;
     let b = spawn_at(&network, "10.0.0.2", virtual_node("b")).await;
 
     for is_logged in [false, true] {

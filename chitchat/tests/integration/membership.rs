@@ -122,7 +122,7 @@ async fn the_live_nodes_watcher_wakes_for_nodes_and_not_for_keys() {
     let b = spawn_at(&network, "10.0.0.2", b).await;
     let snapshot = soon("b joins", watcher.changed()).await.unwrap();
     assert_eq!(live(&snapshot), 3);
-    b.shutdown().await.unwrap();
+    b.abort().await;
     let snapshot = soon("b fails", watcher.changed()).await.unwrap();
     assert_eq!(snapshot.node("b").unwrap().status(), NodeStatus::Dead);
     let b = virtual_node("b").seeds(["10.0.0.1:7280"]);
@@ -205,7 +205,7 @@ async fn a_forgotten_node_is_gone_when_the_call_returns_and_soon_from_all() {
     until(&a, "all live", |now| live(now) == 3).await;
     let error = a.forget("c").unwrap_err();
     assert!(matches!(error, Error::NotForgotten(ForgetError::Alive { .. })), "{error}");
-    c.shutdown().await.unwrap();
+    c.abort().await;
     until(&a, "c is dead", |now| live(now) == 2).await;
     let (_, mut events) = b.events();
     a.forget("c").unwrap();
@@ -227,7 +227,7 @@ async fn the_health_of_a_node_that_is_silent_gets_worse() {
     until(&a, "b lives", |now| live(now) == 2).await;
     sleep(Duration::from_secs(10)).await;
     let before = a.node_health("b").unwrap().unwrap();
-    b.shutdown().await.unwrap();
+    b.abort().await;
     sleep(Duration::from_secs(1)).await;
     let after = a.node_health("b").unwrap().unwrap();
     assert!(after.silence > before.silence);

@@ -248,7 +248,7 @@ async fn a_subscription_read_at_any_pace_leads_to_the_state_of_the_snapshot() {
         }
         if step % 97 == 0 {
             // Its next generation, either immediately or after it was removed.
-            others[1].shutdown().await.unwrap();
+            others[1].abort().await;
             if step % 2 == 0 {
                 tokio::time::sleep(grace * 2).await;
             }
@@ -404,7 +404,7 @@ async fn a_subscription_has_the_keys_of_nodes_that_join_expire_and_are_removed()
     assert_eq!(next().await, "b -role/3");
     a.delete("role/own").unwrap();
     assert_eq!(next().await, "a -role/own");
-    b.shutdown().await.unwrap();
+    b.abort().await;
     // A failed node keeps its keys. After the grace period, it is removed with them.
     assert_eq!(next_after_removal(&mut roles).await, ["b -role/1", "b -role/2"]);
     assert!(a.snapshot().node("b").is_none());

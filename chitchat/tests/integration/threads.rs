@@ -29,7 +29,7 @@ fn start(runtime: &Runtime) -> ChitchatHandle {
     let config = ChitchatConfig::builder("test", "node").listen(["10.0.0.1:7280"]).build().unwrap();
     runtime.block_on(async {
         let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.unwrap();
-        node.synced().await.unwrap();
+        node.joined().await.unwrap();
         node
     })
 }

@@ -123,7 +123,7 @@ async fn a_node_that_stops_without_leaving_fails_and_returns_with_its_next_gener
     let [first, second, third] = three("127.0.0.1:0").await;
     let old = third.id();
     let (_, mut events) = first.events();
-    third.shutdown().await.unwrap();
+    third.abort().await;
     until(&first, "c is dead", |now| now.node("c").unwrap().status() == NodeStatus::Dead).await;
     let seed = first.local_addrs()[0];
     let third = start(on(&["127.0.0.1:0"], "c").seeds([seed])).await;

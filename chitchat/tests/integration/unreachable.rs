@@ -53,7 +53,7 @@ async fn a_wrong_port_is_logged_once_and_shown_until_it_is_corrected() {
     assert_eq!(reports(&log), []);
     assert!(warnings(&second).contains(expected));
 
-    third.shutdown().await.unwrap();
+    third.abort().await;
     let _third = start(&network, 3, &[]).await;
     sleep(5 * SECOND).await;
     assert_eq!(live(&second.snapshot()), 3);
@@ -103,12 +103,12 @@ async fn loss_an_outage_a_restart_and_a_crash_are_not_reported() {
     network.heal();
     sleep(10 * SECOND).await;
 
-    nodes[2].shutdown().await.unwrap();
+    nodes[2].abort().await;
     sleep(2 * SECOND).await;
     let _restarted = start(&network, 3, &[]).await;
 
     // Another node takes over the address of one that has crashed.
-    nodes[3].shutdown().await.unwrap();
+    nodes[3].abort().await;
     let _heir = spawn_at(&network, "10.0.0.4", virtual_node("heir").seeds(["10.0.0.1:7280"])).await;
     sleep(20 * SECOND).await;
     assert_eq!(reports(&log), []);

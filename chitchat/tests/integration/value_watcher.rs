@@ -24,7 +24,7 @@ async fn it_wakes_for_the_keys_and_deaths_that_change_its_value_and_for_nothing_
     node.set("ready", "").unwrap();
     let both = soon("both are ready", ready.wait_for(|ready| ready.len() == 2)).await;
     assert_eq!(both.unwrap(), ["a", "b"]);
-    peer.shutdown().await.unwrap();
+    peer.abort().await;
     assert_eq!(soon("b is dead", ready.next()).await.unwrap(), ["a".to_owned()]);
     drop(node);
     assert_eq!(soon("it ends with the node", ready.next()).await, None);

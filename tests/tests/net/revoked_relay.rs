@@ -29,7 +29,7 @@ fn broadcasts_that_a_revoked_member_has_relayed_are_withdrawn() {
         mallory.set_with_ttl(RELAYED_KEY, RELAYED_VALUE, Duration::from_secs(600)).unwrap();
         until("the forgery arrives", has_broadcast).await;
 
-        mallory.shutdown().await.unwrap();
+        mallory.abort().await;
         let _restarted = start_mallory().await;
         until("alice relays the forgery", || alice.stats().broadcasts.relayed == 1).await;
 

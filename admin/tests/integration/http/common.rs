@@ -37,7 +37,7 @@ pub(crate) async fn cluster() -> [ChitchatHandle; 2] {
     soon("they meet", watcher.wait_for(|seen| seen.live_nodes().count() == 3))
         .await
         .expect("it runs");
-    c.shutdown().await.expect("c stops");
+    c.abort().await;
     soon("c is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
         .await
         .expect("it runs");

@@ -177,7 +177,7 @@ async fn a_node_whose_peers_all_have_closed_ports_first_advises_starting_them() 
     let app = app(&second(&network, |builder| builder).await);
     sleep(Duration::from_secs(5)).await;
     for peer in [seed, third] {
-        peer.shutdown().await.expect("it stops");
+        peer.abort().await;
         network.refuse_at(peer.local_addrs()[0]);
         sleep(Duration::from_secs(30)).await;
     }
@@ -222,7 +222,7 @@ fn large_value() -> String {
 async fn crash_a_member_and_slow_down(network: &MemoryNetwork) {
     let member = spawn(network, "10.0.0.3", "c", &[]).await;
     sleep(Duration::from_secs(5)).await;
-    member.shutdown().await.expect("it stops");
+    member.abort().await;
     sleep(Duration::from_secs(30)).await;
     network.set_conditions(Conditions::default().with_rate(5_000));
 }
@@ -240,7 +240,7 @@ async fn a_new_node_that_lists_only_dead_members_is_joining_for_as_long_as_peers
     let condition: NodeCondition = get(&app, "/v1/condition").await;
     assert_eq!(kinds(&condition), serde_json::json!(["joining"]));
     expect(&app, false, None).await;
-    seed.shutdown().await.expect("it stops");
+    seed.abort().await;
     sleep(Duration::from_secs(15)).await;
     expect(&app, false, Some(ProblemKind::Isolated)).await;
 }

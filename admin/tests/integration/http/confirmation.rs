@@ -55,7 +55,7 @@ async fn a_write_is_confirmed_only_once_the_peer_has_it() {
 
         network.set_conditions(Conditions::default().with_loss(1.0));
         if restarts {
-            b.shutdown().await.expect("it stops");
+            b.abort().await;
             sleep(Duration::from_secs(1)).await;
             b = spawn(&network, "10.0.0.2", "b", &[("drain", "no")]).await;
         }

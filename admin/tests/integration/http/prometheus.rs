@@ -43,7 +43,7 @@ async fn members_with_a_metrics_port_are_targets_even_while_they_are_dead() {
         .await
         .expect("it runs");
     d.leave().await.expect("d leaves");
-    c.shutdown().await.expect("c stops");
+    c.abort().await;
     soon("c is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
         .await
         .expect("it runs");
@@ -83,7 +83,7 @@ async fn an_incomplete_view_is_not_served_as_the_whole_cluster() {
 
     let a = spawn(&network, "10.0.0.1", "a", &[("metrics-port", "1")]).await;
     soon("b has caught up", b.synced()).await.expect("it runs");
-    a.shutdown().await.expect("a stops");
+    a.abort().await;
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
 
     assert_eq!(get::<Vec<Targets>>(&app, targets).await.len(), 1);

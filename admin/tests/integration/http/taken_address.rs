@@ -67,7 +67,7 @@ fn a_dead_members_address_counts_as_taken_unless_the_certificate_names_this_clus
             let app = router(node.clone());
             let member = start("blue", "b", secret, reused, &[own]).await;
             until("they meet", || node.snapshot().live_nodes().count() == 2).await;
-            member.shutdown().await.expect("it stops");
+            member.abort().await;
             until("it is dead", || node.snapshot().dead_nodes().count() == 1).await;
 
             let mut notices = node.notices();

@@ -76,7 +76,7 @@ async fn a_reused_address_is_listed_once_and_never_for_a_dead_member_while_a_liv
         assert_eq!(listed(&app, "").await, expected);
         assert_eq!(listed(&app, "&status=dead").await, [""; 0]);
 
-        node.shutdown().await.expect("it stops");
+        node.abort().await;
         until("it is dead", || seed.snapshot().dead_nodes().count() == crashes + 1).await;
         assert_eq!(listed(&app, "").await, expected);
     }

@@ -104,7 +104,7 @@ async fn a_watcher_gets_the_present_state_and_then_every_change() {
     let deleted = WatchEvent::KeyDeleted { node_id: "b".into(), key: "shard/1".into() };
     assert_eq!(client.next().await, Some(deleted));
 
-    b.shutdown().await.expect("it stops");
+    b.abort().await;
     let event = client.next().await;
     let Some(WatchEvent::Status { node_id, status: Status::Dead, reason, .. }) = &event else {
         panic!("{event:?}");
@@ -245,7 +245,7 @@ async fn the_history_has_earlier_events_with_their_reasons() {
     soon("b joins", watcher.wait_for(|seen| seen.live_nodes().count() == 2))
         .await
         .expect("it runs");
-    b.shutdown().await.expect("it stops");
+    b.abort().await;
     soon("b is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
         .await
         .expect("it runs");

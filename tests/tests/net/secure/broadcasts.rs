@@ -29,7 +29,7 @@ pub(crate) async fn nothing_is_relayed_for_a_revoked_member<W: Wire>(wire: W) {
         let node = start(&wire, node_id, identity, &seeds).await;
         node.broadcast("topic", text, Duration::from_secs(600)).unwrap();
         until(text, || unexpired(&alice).contains(&(text.to_owned(), false))).await;
-        node.shutdown().await.unwrap();
+        node.abort().await;
     };
     run("bob", of_bob.tls_config().unwrap(), "bob 1").await;
     run("bob", of_bob.tls_config().unwrap(), "bob 2").await;

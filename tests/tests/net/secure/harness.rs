@@ -243,7 +243,7 @@ pub(crate) fn first_message(node_id: &str, cluster_id: &str) -> Bytes {
 fn the_stage_reports_a_node_that_was_dead_in_between() {
     chitchat_test_support::clock::in_virtual_time(async {
         let mut harness = Harness::new(chitchat_tests::net::Quic).await;
-        harness.bob.shutdown().await.unwrap();
+        harness.bob.abort().await;
         until("bob is dead", || harness.alice.snapshot().live_nodes().count() == 1).await;
         harness.bob =
             start(&harness.wire, "bob", identity(&harness.ca, "bob"), &[harness.addr()]).await;
