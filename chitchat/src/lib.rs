@@ -139,6 +139,7 @@
 //! | start it | [`spawn`], with a transport |
 //! | supply addresses while it runs | [`set_seeds`](ChitchatHandle::set_seeds), [`contact`](ChitchatHandle::contact) |
 //! | wait until it has the state of its cluster | [`synced`](ChitchatHandle::synced), [`joined`](ChitchatHandle::joined) |
+//! | answer a readiness probe | [`is_ready`](ChitchatHandle::is_ready) |
 //! | write keys | [`set`](ChitchatHandle::set), [`set_many`](ChitchatHandle::set_many), [`set_with_ttl`](ChitchatHandle::set_with_ttl), [`delete`](ChitchatHandle::delete), [`delete_after_ttl`](ChitchatHandle::delete_after_ttl), [`replace_prefix`](ChitchatHandle::replace_prefix) |
 //! | set and delete several keys atomically | [`apply_batch`](ChitchatHandle::apply_batch) |
 //! | read the current state | [`snapshot`](ChitchatHandle::snapshot); own keys: [`get`](ChitchatHandle::get) |
@@ -156,6 +157,7 @@
 //! | run a task alongside the node | [`downgrade`](ChitchatHandle::downgrade): a handle that does not keep the node running |
 //! | leave the cluster | [`leave`](ChitchatHandle::leave), then [`shutdown`](ChitchatHandle::shutdown) |
 //! | monitor the node | [`closed`](ChitchatHandle::closed), [`stats`](ChitchatHandle::stats), [`notices`](ChitchatHandle::notices), [`health`](ChitchatHandle::health) |
+//! | stop a node in a test, like a crash | [`abort`](ChitchatHandle::abort) |
 //! | test an application | `chitchat::testing` (feature `testing`): a cluster in one process and virtual time |
 //!
 //! # Limitations
