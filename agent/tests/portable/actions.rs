@@ -117,7 +117,7 @@ async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
         assert!(visit.run::<bool>(caption_is_in_view).await, "at {width} pixels");
     }
 
-    let dotted = "return document.querySelector('footer .swatch.down')?.parentNode.textContent";
+    let dotted = "return document.querySelector('footer .swatch.dotted')?.parentNode.textContent";
     assert_eq!(visit.run::<serde_json::Value>(dotted).await, json!(" down"));
 }
 

@@ -73,6 +73,13 @@ impl Visit {
         .await;
     }
 
+    /// Scrolls first, because the browser would click an element that is behind the caption.
+    pub(crate) async fn click(&self, selector: &str) {
+        let element = format!("document.querySelector({})", json!(selector));
+        self.run::<()>(&format!("{element}.scrollIntoView({{ block: 'nearest' }})")).await;
+        self.browser.click(selector).await;
+    }
+
     pub(crate) async fn fill(&self, selector: &str, text: &str) {
         self.run::<()>(&format!("document.querySelector('{selector}').value = ''")).await;
         self.send_keys(selector, text).await;
