@@ -131,7 +131,8 @@ fn the_commands_of_the_operating_guide_print_what_it_shows() {
     commands.iter().for_each(compare);
 
     let mut watcher = chitchat(watch[0].0.split(' ').skip(1));
-    let mut watcher = Running::start(watcher.current_dir(folder));
+    // A new cluster only catches up after several of these long intervals.
+    let mut watcher = Running::start(watcher.arg("--no-wait").current_dir(folder));
     while watcher.json_line()["type"] != "snapshot_end" {}
     compare(&("chitchat set --socket node-1/admin.sock zone eu-2", Vec::new()));
     assert_same(watch[0].0, &watcher.line(), &watch[0].1[1..]);
