@@ -213,12 +213,14 @@ fn folder_of(path: &Path) -> &Path {
 
 /// Full control for the owner, and for the group only if the directory is meant for a group.
 ///
-/// Elsewhere, the socket gets the user's primary group, to which all users may belong.
+/// Elsewhere, the socket gets the user's primary group, to which all users may belong. A home
+/// directory with mode 0750 can have that group too, so this mode only counts for a service.
 fn socket_mode(folder: &Path) -> io::Result<u32> {
     let mode = folder.metadata()?.permissions().mode();
     let is_setgid = mode & 0o2000 != 0;
     let is_closed_to_others = mode & 0o001 == 0;
-    Ok(STICKY | if is_setgid || is_closed_to_others { 0o660 } else { 0o600 })
+    let is_of_service = is_closed_to_others && folder.canonicalize()?.starts_with("/run");
+    Ok(STICKY | if is_setgid || is_of_service { 0o660 } else { 0o600 })
 }
 
 fn open_socket(path: &Path) -> io::Result<UnixListener> {

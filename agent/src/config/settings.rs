@@ -302,7 +302,7 @@ pub(super) static BASIC: &[Setting] = &[
         takes: Takes::One,
         default: "",
         help: "Unix socket for commands; gives its owner full control, and its group too if the \
-               directory is setgid or closed to others",
+               directory is setgid, or is in /run and closed to others",
     },
     Setting {
         name: "admin.http",

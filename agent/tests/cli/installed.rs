@@ -67,3 +67,20 @@ fn commands_advise_starting_the_service_unless_they_name_another_socket() {
         assert_eq!(error.contains("systemctl start chitchat"), is_advised, "{error}");
     }
 }
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn the_group_can_use_the_socket_in_the_runtime_directory_of_a_service() {
+    let script = r#"
+        mkdir -m 750 /run/chitchat /run/second
+        mkdir -m 755 /run/open
+        ln -s /run /etc/link
+        for folder in /run/chitchat /etc/link/second /run/open; do
+            "$chitchat" agent --config /dev/null --cluster c --node a --transport udp --insecure \
+                --listen 127.0.0.1:0 --admin-socket $folder/admin.sock |
+                { read -r banner; stat -c %a $folder/admin.sock;
+                  "$chitchat" leave --socket $folder/admin.sock >/dev/null; }
+        done"#;
+    let Some(ended) = after_install(script) else { return };
+    assert_eq!(ended.out.split_whitespace().collect::<Vec<_>>(), ["1660", "1660", "1600"]);
+}

@@ -23,7 +23,7 @@ fn set_mode(path: &Path, mode: u32) {
 #[test]
 fn the_group_can_use_the_socket_only_if_its_directory_is_meant_for_that_group() {
     for (of_directory, of_socket) in
-        [(0o755, 0o600), (0o711, 0o600), (0o1777, 0o600), (0o750, 0o660), (0o2755, 0o660)]
+        [(0o755, 0o600), (0o711, 0o600), (0o1777, 0o600), (0o750, 0o600), (0o2755, 0o660)]
     {
         let folder = crate::short_folder();
         // A directory keeps its setgid bit only if its group is one of this user's.
