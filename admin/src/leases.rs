@@ -4,7 +4,7 @@
 //! then has the value of the newest holder that still renews it. Other clients cannot change a held
 //! key, because the next renewal would undo that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -56,7 +56,11 @@ pub(crate) struct Outcome {
 
 /// Why a key was not changed.
 pub(crate) enum Refusal {
-    Held { key: String },
+    /// `free_in` applies if no holder renews the key again.
+    Held {
+        key: String,
+        free_in: Duration,
+    },
     ByNode(Error),
 }
 
@@ -76,8 +80,12 @@ impl Lease {
         self.ttl.checked_sub(now - self.renewed_at).filter(|left| left.as_millis() > 0)
     }
 
+    fn overdue_in(&self, now: Instant) -> Duration {
+        self.ttl.mul_f64(OVERDUE_AFTER).saturating_sub(now - self.renewed_at)
+    }
+
     fn is_overdue(&self, now: Instant) -> bool {
-        now - self.renewed_at >= self.ttl.mul_f64(OVERDUE_AFTER)
+        self.overdue_in(now).is_zero()
     }
 
     /// The lease with the highest precedence provides the key's value.
@@ -135,13 +143,19 @@ impl Leases {
         keys: impl IntoIterator<Item = &'a String>,
         change: impl FnOnce() -> Result<T, Error>,
     ) -> Result<T, Refusal> {
-        let leases = self.lock();
+        let keys: BTreeSet<&String> = keys.into_iter().collect();
+        let mut leases = self.lock();
         let now = Instant::now();
 
-        match keys.into_iter().find(|key| is_held(&leases, key, now)) {
-            Some(key) => Err(Refusal::Held { key: key.clone() }),
-            None => change().map_err(Refusal::ByNode),
+        if let Some(&key) = keys.iter().find(|key| is_held(&leases, key, now)) {
+            let free_in = of_key(&leases, key).map(|lease| lease.overdue_in(now)).max();
+            return Err(Refusal::Held { key: key.clone(), free_in: free_in.unwrap_or_default() });
         }
+        let changed = change().map_err(Refusal::ByNode)?;
+
+        // A later holder would otherwise hand the key back to an overdue one.
+        leases.retain(|(key, _), _| !keys.contains(key));
+        Ok(changed)
     }
 
     /// Gives the key the value of its leading lease, or deletes it if it has none.

@@ -11,7 +11,7 @@ use chitchat::__internal::run_blocking;
 use chitchat::{Batch, ChitchatHandle};
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
-use crate::duration::parse_duration;
+use crate::duration::{format_duration, parse_duration};
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
 use crate::key_store::{KeyWrite, Persistence};
@@ -115,10 +115,7 @@ async fn write<C: Change>(
     let apply = move |change: &C| {
         let outcome = change.apply(&node, &leases);
         outcome.map_err(|refusal| match refusal {
-            Refusal::Held { key } => ErrorResponse::new(
-                StatusCode::CONFLICT,
-                format!("the key {key:?} is held by `chitchat hold`; stop that process first"),
-            ),
+            Refusal::Held { key, free_in } => held(&key, free_in),
             Refusal::ByNode(error) => error.into(),
         })
     };
@@ -138,6 +135,16 @@ async fn write<C: Change>(
         Ok((applied?, persistence))
     };
     run_blocking(through_store).await.map_err(|error| ErrorResponse::internal(error.to_string()))?
+}
+
+fn held(key: &str, free_in: Duration) -> ErrorResponse {
+    let seconds = free_in.as_secs() + u64::from(free_in.subsec_nanos() > 0);
+    let error = format!(
+        "the key {key:?} is held by `chitchat hold`; stop that process first, or if it was killed, \
+         try again in {}",
+        format_duration(Duration::from_secs(seconds))
+    );
+    ErrorResponse::new(StatusCode::CONFLICT, error)
 }
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {

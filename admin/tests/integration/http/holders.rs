@@ -160,3 +160,35 @@ async fn other_changes_of_a_held_key_are_refused_until_the_renewals_stop() {
         assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK, "{method} {uri}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_says_when_the_key_of_a_killed_holder_is_free() {
+    let (_node, app) = start().await;
+    Holder { ttl: "100s", ..Holder::new(1, "up") }.renew(&app).await;
+    sleep(20 * SECOND + SECOND / 2).await;
+
+    let (_, error) = ask(&app, "DELETE", "/v1/keys/web", "").await;
+    assert!(error.contains("if it was killed, try again in 40s"), "{error}");
+
+    sleep(40 * SECOND).await;
+    assert_eq!(ask(&app, "DELETE", "/v1/keys/web", "").await.0, StatusCode::OK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_value_of_a_killed_holder_does_not_return_after_the_key_was_changed() {
+    for (method, uri, body) in [
+        ("DELETE", "/v1/keys/web", ""),
+        ("PUT", "/v1/keys/web", "x"),
+        ("POST", "/v1/keys", r#"{"delete": ["web"]}"#),
+    ] {
+        let (node, app) = start().await;
+        Holder { ttl: "100s", ..Holder::new(1, "killed") }.renew(&app).await;
+        sleep(61 * SECOND).await;
+        assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK);
+
+        let [next] = holders(&app, ["next"]).await;
+        next.release(&app).await;
+
+        assert_eq!(node.get("web"), None, "{method} {uri}");
+    }
+}
