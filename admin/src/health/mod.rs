@@ -59,9 +59,11 @@ impl Checkup {
         Facts::gather(self).held_back()
     }
 
-    /// Whether the node has met no peer since its start, and only stored peers can lead it to one.
+    /// Whether the node depends on its stored peers, and has received no member's state yet.
     pub(crate) fn misses_stored_peers(&self) -> bool {
-        Facts::gather(self).has_only_stored_peers
+        let facts = Facts::gather(self);
+        let awaits_first_state = facts.snapshot.len() == 1 && !facts.members.is_empty();
+        facts.has_only_stored_peers || (awaits_first_state && !facts.stored_peers.is_empty())
     }
 
     /// The time since the start, without pauses of this process.

@@ -71,6 +71,10 @@ pub(crate) async fn one(
     let caught_up = view.checkup.update_caught_up();
     let snapshot = view.node.snapshot();
     let Some(state) = snapshot.node(&node_id) else {
+        if waits && transfer.is_none() {
+            view.require_rejoined()?;
+        }
+
         let error = match &transfer {
             Some(transfer) => {
                 format!("the state of {node_id:?} is still arriving: {transfer}; try again later")

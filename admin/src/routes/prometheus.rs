@@ -79,14 +79,7 @@ pub(crate) async fn targets(
 /// that a list omits.
 async fn wait_for_members(view: &View) -> Result<(), ErrorResponse> {
     view.require_caught_up("try again later, or check its seeds").await?;
-
-    // Such a node counts as caught up after a minute, but may only be cut off.
-    if view.checkup.misses_stored_peers() {
-        return Err(ErrorResponse::unavailable(
-            "this node has not rejoined its stored peers; try again later, or see /v1/condition",
-        ));
-    }
-    Ok(())
+    view.require_rejoined()
 }
 
 /// Returns the name or IP address under which the client has reached this server.

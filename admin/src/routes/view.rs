@@ -57,6 +57,17 @@ impl View {
             .map_err(|_| ErrorResponse::unavailable(format!("{NOT_CAUGHT_UP}; {remedy}")))??)
     }
 
+    /// Fails while the node misses its stored peers. It counts as caught up after a minute, but may
+    /// only be cut off.
+    pub(crate) fn require_rejoined(&self) -> Result<(), ErrorResponse> {
+        if self.checkup.misses_stored_peers() {
+            return Err(ErrorResponse::unavailable(
+                "this node has not rejoined its stored peers; try again later, or see /v1/condition",
+            ));
+        }
+        Ok(())
+    }
+
     /// What the failure detector knows about a member. `None` for this node itself, and if the node
     /// is closed. Its other state remains readable.
     ///

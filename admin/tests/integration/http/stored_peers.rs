@@ -128,6 +128,48 @@ async fn a_first_node_lists_no_targets_until_it_has_rejoined_a_stored_peer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_first_node_reports_no_member_as_missing_until_it_has_rejoined_a_stored_peer() {
+    let network = MemoryNetwork::new(1);
+    let node = restart(&network, &[OWN]).await;
+    let app = router(node.clone());
+    let status = async |path| ask(&app, "GET", path, "").await.0;
+
+    sleep(10 * MINUTE).await;
+    assert_eq!(status("/v1/nodes/b").await, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(status("/v1/nodes/b?wait=false").await, StatusCode::NOT_FOUND);
+    assert_eq!(status("/v1/nodes/a").await, StatusCode::OK);
+
+    let _peer = stored_peer(&network).await;
+    until("they meet", || node.snapshot().live_nodes().count() == 2).await;
+    assert_eq!(status("/v1/nodes/c").await, StatusCode::NOT_FOUND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_node_lists_no_targets_while_the_state_of_a_late_stored_peer_is_arriving() {
+    let network = MemoryNetwork::new(1);
+    network.set_conditions(Conditions::default().with_rate(5_000));
+    let node = restart(&network, &[OWN]).await;
+    let app = router_with(node.clone(), Access::full());
+    let status = async || ask(&app, "GET", "/v1/targets?port-key=port", "").await.0;
+    sleep(2 * MINUTE).await;
+
+    let peer = stored_peer(&network).await;
+    for key in 0..12 {
+        peer.set(key.to_string(), incompressible(50_000)).expect("a write");
+    }
+
+    for seconds in 0.. {
+        if node.snapshot().node("b").is_some() {
+            break;
+        }
+        assert!(seconds < 600, "the state does not arrive");
+        assert_eq!(status().await, StatusCode::SERVICE_UNAVAILABLE, "after {seconds} s");
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(status().await, StatusCode::OK);
+}
+
+#[tokio::test(start_paused = true)]
 async fn stored_peers_no_longer_matter_once_the_node_has_joined() {
     let network = MemoryNetwork::new(1);
     let peer = stored_peer(&network).await;
