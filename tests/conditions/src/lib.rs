@@ -3,6 +3,7 @@
 //! On a runtime with one thread and a paused clock, a seed reproduces a run exactly. `README.md`
 //! says what the network models, and describes the table that is measured on it.
 
+mod codel;
 mod host;
 mod identity;
 mod link;

@@ -6,6 +6,11 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
+use crate::codel::Codel;
+
+/// The size of the largest datagram, in bytes.
+const MTU: usize = 1_500;
+
 /// The properties of one direction of a link.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkProfile {
@@ -21,6 +26,8 @@ pub struct LinkProfile {
     pub burst: usize,
     /// Fraction of datagrams that are lost, from 0 to 1.
     pub loss: f64,
+    /// Whether the queue drops datagrams early, with CoDel.
+    pub has_codel: bool,
 }
 
 impl Default for LinkProfile {
@@ -32,6 +39,7 @@ impl Default for LinkProfile {
             buffer: 1 << 20,
             burst: 0,
             loss: 0.0,
+            has_codel: false,
         }
     }
 }
@@ -50,13 +58,18 @@ pub struct Lane {
     rng: SmallRng,
     /// When the last datagram in the queue has been transmitted.
     free_at: Instant,
+    codel: Codel,
 }
 
 impl Lane {
     /// Creates an idle lane, whose losses and jitter follow from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { rng: SmallRng::seed_from_u64(seed), free_at: Instant::now() }
+        Self {
+            rng: SmallRng::seed_from_u64(seed),
+            free_at: Instant::now(),
+            codel: Codel::default(),
+        }
     }
 
     /// Queues a datagram of `len` bytes. Returns when it arrives, or `None` if it is lost.
@@ -65,9 +78,17 @@ impl Lane {
         let idle_time = now.saturating_duration_since(self.free_at);
         let start = self.free_at + idle_time.saturating_sub(profile.transmission(profile.burst));
 
-        let is_full = start.saturating_duration_since(now) > profile.transmission(profile.buffer);
-        if is_full {
+        let wait = start.saturating_duration_since(now);
+        if wait > profile.transmission(profile.buffer) {
             return None;
+        }
+        if profile.has_codel {
+            // A queue of one datagram is never too long, however slow the link is.
+            let excess = if wait > profile.transmission(MTU) { wait } else { Duration::ZERO };
+            let is_dropped = self.codel.drops(now + wait, excess);
+            if is_dropped {
+                return None;
+            }
         }
         let is_lost = self.rng.random_bool(profile.loss);
         if is_lost {

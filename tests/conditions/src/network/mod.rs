@@ -1,8 +1,8 @@
 //! Carries datagrams between hosts.
 //!
-//! A datagram crosses its sender's uplink, the distance between the two sites, and its receiver's
-//! downlink. Each link has its own random numbers, so traffic on one does not change the losses on
-//! another.
+//! A datagram crosses its sender's uplink, the link that its site shares if there is one, the
+//! distance between the two sites, and its receiver's downlink. Each link has its own random
+//! numbers, so traffic on one does not change the losses on another.
 
 mod ids;
 mod socket;
@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) hosts: BTreeMap<IpAddr, HostState>,
     /// The one-way delays between sites, with the lower number first.
     distances: BTreeMap<[usize; 2], Duration>,
+    /// The links through which all hosts of a site reach the other sites.
+    site_links: BTreeMap<usize, (LinkProfile, Lane)>,
     /// By due time, and then in the order of sending.
     in_flight: BTreeMap<(Instant, u64), Packet>,
     /// Numbers packets, sockets and generators of connection ids.
@@ -96,7 +98,15 @@ struct Packet {
     payload: Vec<u8>,
     /// Whether this is the ICMP error of a closed port.
     is_refusal: bool,
-    has_crossed_downlink: bool,
+    next_hop: Hop,
+}
+
+/// What a packet reaches when it is due.
+#[derive(Clone, Copy, Debug)]
+enum Hop {
+    SiteLink { site: usize, distance: Duration },
+    Downlink,
+    Socket,
 }
 
 impl Network {
@@ -107,6 +117,7 @@ impl Network {
             rng: SmallRng::seed_from_u64(seed),
             hosts: BTreeMap::new(),
             distances: BTreeMap::new(),
+            site_links: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             next_id: 0,
             bytes_sent: 0,
@@ -155,6 +166,13 @@ impl Network {
     pub fn set_distance(&self, mut sites: [usize; 2], delay: Duration) {
         sites.sort_unstable();
         self.shared.state().distances.insert(sites, delay);
+    }
+
+    /// Makes all datagrams from a site to the other sites share one link.
+    pub fn set_site_link(&self, site: usize, link: LinkProfile) {
+        let mut state = self.shared.state();
+        let lane = Lane::new(state.next_seed());
+        state.site_links.insert(site, (link, lane));
     }
 
     /// Returns the bytes that all hosts have sent, including headers and lost datagrams.
@@ -231,9 +249,14 @@ impl State {
         let Some(sender) = self.hosts.get_mut(&packet.from.ip()) else { return };
         let Some(left_at) = sender.outgoing.pass(&sender.uplink, len) else { return };
 
-        let sites = [sender.site.min(their_site), sender.site.max(their_site)];
+        let site = sender.site;
+        let sites = [site.min(their_site), site.max(their_site)];
         let distance = self.distances.get(&sites).copied().unwrap_or_default();
-        self.schedule(left_at + distance, packet);
+        if site != their_site && self.site_links.contains_key(&site) {
+            self.schedule(left_at, Packet { next_hop: Hop::SiteLink { site, distance }, ..packet });
+        } else {
+            self.schedule(left_at + distance, packet);
+        }
     }
 
     fn schedule(&mut self, at: Instant, packet: Packet) {
@@ -241,21 +264,28 @@ impl State {
         self.in_flight.insert((at - ROUNDING, id), packet);
     }
 
-    /// Moves a packet that is due to its receiver's downlink, or from there to its socket.
+    /// Moves a packet that is due across its next hop.
     fn advance(&mut self, packet: Packet) {
         let Some(receiver) = self.hosts.get_mut(&packet.to.ip()) else { return };
-        if !packet.has_crossed_downlink {
-            let len = packet.payload.len() + HEADERS;
-            if let Some(arrives_at) = receiver.incoming.pass(&receiver.downlink, len) {
-                self.schedule(arrives_at, Packet { has_crossed_downlink: true, ..packet });
-            }
-            return;
-        }
+        let len = packet.payload.len() + HEADERS;
 
-        match receiver.ports.get_mut(&packet.to.port()) {
-            Some(port) => port.receive(packet),
-            None if packet.is_refusal => {}
-            None => self.send(packet.into_refusal()),
+        match packet.next_hop {
+            Hop::SiteLink { site, distance } => {
+                let (link, lane) = self.site_links.get_mut(&site).expect("links are never removed");
+                if let Some(left_at) = lane.pass(link, len) {
+                    self.schedule(left_at + distance, Packet { next_hop: Hop::Downlink, ..packet });
+                }
+            }
+            Hop::Downlink => {
+                if let Some(arrives_at) = receiver.incoming.pass(&receiver.downlink, len) {
+                    self.schedule(arrives_at, Packet { next_hop: Hop::Socket, ..packet });
+                }
+            }
+            Hop::Socket => match receiver.ports.get_mut(&packet.to.port()) {
+                Some(port) => port.receive(packet),
+                None if packet.is_refusal => {}
+                None => self.send(packet.into_refusal()),
+            },
         }
     }
 }
@@ -276,7 +306,7 @@ impl Port {
 
 impl Packet {
     fn datagram(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Self {
-        Self { from, to, payload: payload.to_vec(), is_refusal: false, has_crossed_downlink: false }
+        Self { from, to, payload: payload.to_vec(), is_refusal: false, next_hop: Hop::Downlink }
     }
 
     fn into_refusal(self) -> Self {

@@ -30,7 +30,7 @@ pub(crate) struct Case {
     pub(crate) scenario: Scenario,
     pub(crate) seeds: u64,
     pub(crate) nodes: usize,
-    pub(crate) has_sites: bool,
+    has_sites: bool,
     /// The number of nodes, from the first, that are tuned for a fast network.
     pub(crate) fast_nodes: usize,
     /// The setting `push_delay` of all nodes, unless it is the default.
@@ -44,6 +44,9 @@ pub(crate) struct Case {
     loss_percent: f64,
     /// The rate of one reader's downlink.
     downlink_mbit: Option<f64>,
+    /// The rate of the link that each site shares.
+    shared_mbit: Option<f64>,
+    has_codel: bool,
 
     pub(crate) bytes: usize,
     pub(crate) writes: usize,
@@ -55,6 +58,8 @@ pub(crate) struct Case {
     pub(crate) writers: usize,
     /// Whether each writer has a single key, instead of one for each write.
     pub(crate) overwrites: bool,
+    /// The bytes that another node writes once, just before the measured writes.
+    pub(crate) bulk_bytes: usize,
 
     /// How long before the measured writes the last node goes silent.
     pub(crate) crash: Option<Duration>,
@@ -88,10 +93,33 @@ impl Case {
         self.downlink().filter(|_| index == reader)
     }
 
-    /// The delay, jitter and loss of a path are those of its uplink.
     fn downlink(&self) -> Option<LinkProfile> {
-        let LinkProfile { rate, buffer, burst, .. } = self.uplink_with(self.downlink_mbit?);
-        Some(LinkProfile { rate, buffer, burst, ..LinkProfile::default() })
+        self.downlink_mbit.map(|mbit| self.bottleneck(mbit))
+    }
+
+    /// Returns the link that the hosts of each site share, if they do.
+    pub(crate) fn site_link(&self) -> Option<LinkProfile> {
+        self.shared_mbit.map(|mbit| self.bottleneck(mbit))
+    }
+
+    /// The delay, jitter and loss of a path are those of its uplink.
+    fn bottleneck(&self, mbit: f64) -> LinkProfile {
+        let LinkProfile { rate, buffer, burst, has_codel, .. } = self.uplink_with(mbit);
+        LinkProfile { rate, buffer, burst, has_codel, ..LinkProfile::default() }
+    }
+
+    /// Returns the number of sites, among which the nodes take turns.
+    pub(crate) fn sites(&self) -> usize {
+        match (self.has_sites, self.shared_mbit) {
+            (true, _) => SITE_ROUND_TRIPS.len(),
+            (false, Some(_)) => 2,
+            (false, None) => 1,
+        }
+    }
+
+    /// Returns the node that writes the bulk: the second of the first writer's site, if possible.
+    pub(crate) fn bulk_writer(&self) -> usize {
+        self.sites().min(self.survivors() - 1)
     }
 
     /// Returns the number of nodes, from the first, that do not crash.
@@ -112,6 +140,7 @@ impl Case {
             buffer: (mbit * 125.0 * self.queue_ms) as usize,
             burst: self.burst,
             loss: self.loss_percent / 100.0,
+            has_codel: self.has_codel,
         }
     }
 
@@ -125,11 +154,16 @@ impl Case {
         let uplink = self.slowed_uplink().unwrap_or(self.uplink());
         let copies = if self.scenario == Scenario::Join { self.keys_after(self.writes) } else { 1 };
         let bytes = (self.bytes * copies).saturating_sub(uplink.burst);
-        let reception = self.downlink().unwrap_or_default().transmission(bytes);
+        let links = [Some(uplink), self.site_link(), self.downlink()];
+        let transmission = links.iter().flatten().map(|link| link.transmission(bytes)).max();
 
         // Even the most central site is this far from another one.
-        let distance = if self.has_sites { SITE_ROUND_TRIPS[1].1 / 2 } else { Duration::ZERO };
-        uplink.delay + distance + uplink.transmission(bytes).max(reception)
+        let distance = match self.sites() {
+            1 => Duration::ZERO,
+            2 => SITE_ROUND_TRIPS[0].1 / 2,
+            _ => SITE_ROUND_TRIPS[1].1 / 2,
+        };
+        uplink.delay + distance + transmission.unwrap_or_default()
     }
 
     /// Returns the share of the busiest link that the writes need, with an ideal protocol.
@@ -145,7 +179,10 @@ impl Case {
         let each_uplink = share(self.uplink()) * (survivors - 1.0) / survivors;
         // A node that joins fetches the writes afterwards, at its own pace.
         let downlink = self.downlink().filter(|_| self.scenario != Scenario::Join);
-        first_writer.max(each_uplink).max(downlink.map_or(0.0, share))
+        // Small writes leave their site once for each reader elsewhere.
+        let remote_readers = survivors * (1.0 - 1.0 / self.sites() as f64);
+        let site_link = self.site_link().map_or(0.0, share) * remote_readers;
+        first_writer.max(each_uplink).max(downlink.map_or(0.0, share)).max(site_link)
     }
 
     fn apply(&mut self, word: &str) -> Result<(), String> {
@@ -154,6 +191,7 @@ impl Case {
             ("join", "") => self.scenario = Scenario::Join,
             ("sites", "") => self.has_sites = true,
             ("overwrite", "") => self.overwrites = true,
+            ("codel", "") => self.has_codel = true,
             ("seeds", value) => self.seeds = number(value, 1.0, 1_000.0)?,
             ("nodes", value) => self.nodes = number(value, 2.0, 250.0)?,
             ("fast", value) => self.fast_nodes = number(value, 0.0, 250.0)?,
@@ -161,11 +199,13 @@ impl Case {
             ("rtt", value) => self.round_trip_ms = number(value, 0.0, 10_000.0)?,
             ("mbit", value) => self.mbit = number(value, 0.001, 100_000.0)?,
             ("downlink", value) => self.downlink_mbit = Some(number(value, 0.001, 100_000.0)?),
+            ("shared", value) => self.shared_mbit = Some(number(value, 0.001, 100_000.0)?),
             ("queue", value) => self.queue_ms = number(value, 0.0, 60_000.0)?,
             ("burst", value) => self.burst = number(value, 0.0, 1e7)?,
             ("jitter", value) => self.jitter_ms = number(value, 0.0, 10_000.0)?,
             ("loss", value) => self.loss_percent = number(value, 0.0, 50.0)?,
             ("bytes", value) => self.bytes = number(value, 0.0, 1_048_576.0)?,
+            ("bulk", value) => self.bulk_bytes = number(value, 0.0, 2e7)?,
             ("writes", value) => self.writes = number(value, 1.0, 50_000.0)?,
             ("warm", value) => self.warm = number(value, 0.0, 50_000.0)?,
             ("gap", value) => self.gap = ms(number(value, 1.0, 600_000.0)?),
@@ -205,12 +245,15 @@ impl FromStr for Case {
             jitter_ms: 0.0,
             loss_percent: 0.0,
             downlink_mbit: None,
+            shared_mbit: None,
+            has_codel: false,
             bytes: 100,
             writes: 16,
             warm: 0,
             gap: Duration::from_secs(3),
             writers: usize::MAX,
             overwrites: false,
+            bulk_bytes: 0,
             crash: None,
             drop_mbit: None,
             outages: 0,
@@ -259,6 +302,7 @@ mod tests {
             ("writers=2 drop=0.1", 50.0),
             ("downlink=0.05", 200.0),
             ("downlink=0.05 join", 8.0),
+            ("shared=0.5", 50.0),
         ] {
             // 0.1 Mbit/s.
             let case: Case =

@@ -12,12 +12,12 @@ use crate::case::{Case, Scenario};
 
 const MAX_ATTEMPTS: usize = 10_000;
 /// The words whose values need not be whole.
-const FRACTIONAL: [&str; 4] = ["mbit", "drop", "downlink", "loss"];
+const FRACTIONAL: [&str; 5] = ["mbit", "drop", "downlink", "shared", "loss"];
 
 /// The writes of a case last this long, if they are cheap enough. A backlog takes time to build up.
 const WRITING_MS: f64 = 20_000.0;
 const MIN_WRITES: f64 = 4.0;
-const MAX_WRITES: f64 = 300.0;
+const MAX_WRITES: f64 = 600.0;
 /// The bytes that all readers of a case receive together, which determine its CPU time.
 const BUDGET: f64 = 8e6;
 /// A write costs a reader as much CPU time as this many more bytes would.
@@ -84,6 +84,8 @@ impl<'a> Draft<'a> {
         self.sometimes("jitter", 0.4, (round_trip / 20.0).max(1.0), (round_trip / 4.0).max(1.0));
         self.sometimes("drop", 0.12, (mbit / 2.0).min(0.25), (mbit / 2.0).min(20.0));
         self.sometimes("downlink", 0.15, (mbit / 2.0).min(0.25), (mbit / 2.0).min(20.0));
+        self.sometimes("shared", 0.15, (mbit / 2.0).min(0.25), (mbit / 2.0).min(20.0));
+        self.flag("codel", 0.15);
         self.flag("sites", 0.15);
 
         let is_tuned = mbit > 30.0 && self.rng.random_bool(0.6);
@@ -99,14 +101,16 @@ impl<'a> Draft<'a> {
         self.word("writers", has_one_writer.then_some(1.0));
 
         let bytes = self.sometimes("bytes", 1.0, 50.0, 1e6).unwrap_or_default();
-        let gap = self.sometimes("gap", 1.0, 20.0, 6_000.0).unwrap_or(3_000.0);
+        let gap = self.sometimes("gap", 1.0, 2.0, 6_000.0).unwrap_or(3_000.0);
 
         // An uplink that drops is only a surprise if its old rate has been measured.
         let drops = self.words.iter().any(|word| word.starts_with("drop="));
         let warm = self.sometimes("warm", if drops { 1.0 } else { 0.2 }, 1.0, 8.0);
 
         let readers = self.nodes - f64::from(!is_join);
-        let affordable = BUDGET / (readers * (bytes + COST_OF_A_WRITE)) - warm.unwrap_or_default();
+        let bulk = self.sometimes("bulk", 0.15, 1e5, 4e6).unwrap_or_default();
+        let affordable =
+            (BUDGET / readers - bulk) / (bytes + COST_OF_A_WRITE) - warm.unwrap_or_default();
         let writes = (WRITING_MS / gap).min(affordable).clamp(MIN_WRITES, MAX_WRITES);
         self.word("writes", Some(writes));
         affordable >= MIN_WRITES || self.pins.get("bytes").is_some()
@@ -192,11 +196,13 @@ mod tests {
     fn the_cases_cover_each_word_and_large_clusters() {
         let cases = cases(0, "").unwrap();
 
-        for name in ["overwrite", "downlink", "drop", "burst", "sites", "join", "fast", "loss"] {
+        let names = "overwrite downlink drop burst sites join fast loss shared codel bulk";
+        for name in names.split(' ') {
             let count = cases.iter().filter(|words| value(words, name).is_some()).count();
             assert!((20..400).contains(&count), "{name}: {count}");
         }
         assert!(cases.iter().any(|words| value(words, "nodes") > Some(20.0)));
+        assert!(cases.iter().any(|words| value(words, "gap") == Some(2.0)));
         assert!(cases.iter().any(|words| value(words, "bytes") > Some(500_000.0)));
     }
 

@@ -19,7 +19,7 @@ impl Program {
     /// Fails unless the program supports the newest words.
     pub(super) fn checked(path: PathBuf) -> Result<Self, String> {
         let program = Self(path);
-        program.run("nodes=3 writes=1 seeds=1 overwrite downlink=100 crash=0", 0)?;
+        program.run("nodes=3 writes=1 seeds=1 shared=100 codel bulk=1", 0)?;
         Ok(program)
     }
 
