@@ -218,6 +218,24 @@ fn a_complete_reply_invites_the_reader_that_has_waited_longest() {
 }
 
 #[test]
+fn a_small_log_needs_no_slot_behind_a_far_larger_one() {
+    for (len, is_served) in [(100_000, true), (30_000, false)] {
+        let mut fixture = Fixture::slow("owner", len);
+        let entries = &mut fixture.log.entries;
+        entries.set("small", &"x".repeat(8_000), None, fixture.now).unwrap();
+        entries.seal(|_| None);
+        fixture.send("a", PULL);
+        fixture.send("b", PULL);
+
+        let logs = fixture.cursor_at(2);
+        let reply = fixture.handle(Request { logs, ..fixture.request("c", PULL) });
+
+        assert_eq!(reply != ["c busy"], is_served, "behind {len} bytes: {reply:?}");
+        assert_eq!(fixture.send("d", PULL), ["d busy"]);
+    }
+}
+
+#[test]
 fn a_reader_that_closes_its_stream_frees_its_slot() {
     for step in [PullStep::Credit { parts: 1, closes: true }, receipt(1)] {
         let mut fixture = Fixture::slow("owner", 100_000);
