@@ -75,6 +75,18 @@ fn a_write_enters_a_site_once_and_its_readers_say_what_they_wait_for() {
 }
 
 #[test]
+fn a_slow_link_between_the_sites_does_not_multiply_the_fetchers() {
+    let mut copies = 0.0;
+    for seed in 0..3 {
+        let mut sites = Sites::new(seed, 6);
+        sites.sim.links.connect_sites(0, 1, 25 * MS, &Bottleneck::new(1_000, 1_000 * MS));
+        sites.write();
+        copies += sites.expect_arrival(900, None) / 3.0;
+    }
+    assert!(copies < 3.2, "{copies}");
+}
+
+#[test]
 fn a_site_that_starts_later_shares_its_copy_and_a_restart_needs_none() {
     for_seeds(4, |seed| {
         let mut sites = Sites::new(seed, 8);

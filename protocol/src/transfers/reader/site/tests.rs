@@ -124,12 +124,12 @@ fn a_late_reply_does_not_make_a_source_distant() {
 }
 
 #[test]
-fn fetchers_time_out_in_turn_and_none_is_blamed_for_the_link_between_the_sites() {
-    let [first, second, third, fourth, reader] = site();
+fn three_fetchers_get_doubling_timeouts_and_none_is_blamed_for_the_link_between_the_sites() {
+    let [first, second, third, _, reader] = site();
     let mut fixture = Fixture::new(reader, FAR);
     fixture.write(&[OWNER]);
-    let sources = [distant_fetch_time(0, FAR); 4].map(|time| fixture.source_after(time));
-    assert_eq!(sources, [second, third, fourth, OWNER]);
+    let sources = [distant_fetch_time(0, FAR); 7].map(|time| fixture.source_after(time));
+    assert_eq!(sources, [second, second, third, third, third, third, OWNER]);
     assert_eq!(fixture.write(&[OWNER]), first);
 }
 
