@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A queue must show in all of the last 8 to 16 acknowledgements, so that jitter is not enough.
 const SAMPLES_PER_BATCH: u32 = 8;
 /// Their round trips must exceed the shortest by an eighth, within these limits, as in HyStart++
-/// (RFC 9406).
+/// (RFC 9406). Half of their jitter is enough too, because CoDel keeps a queue at about 5 ms.
 const MIN_QUEUE: Duration = Duration::from_millis(4);
 const MAX_QUEUE: Duration = Duration::from_millis(16);
 
@@ -21,22 +21,31 @@ const MAX_RANDOM_LOSS_RATE: f64 = 0.04;
 pub(crate) struct RandomLoss {
     /// The shortest round trips of the current batch of samples, and of the previous one.
     shortest: [Duration; 2],
+    /// Likewise the longest.
+    longest: [Duration; 2],
     samples_in_batch: u32,
     loss_rate: f64,
 }
 
 impl RandomLoss {
     pub(crate) fn new() -> Self {
-        Self { shortest: [Duration::MAX; 2], samples_in_batch: 0, loss_rate: 0.0 }
+        Self {
+            shortest: [Duration::MAX; 2],
+            longest: [Duration::ZERO; 2],
+            samples_in_batch: 0,
+            loss_rate: 0.0,
+        }
     }
 
     /// Records the round trip of an acknowledgement.
     pub(crate) fn record_round_trip(&mut self, round_trip: Duration) {
         self.shortest[0] = self.shortest[0].min(round_trip);
+        self.longest[0] = self.longest[0].max(round_trip);
         self.samples_in_batch += 1;
 
         if self.samples_in_batch == SAMPLES_PER_BATCH {
             self.shortest = [Duration::MAX, self.shortest[0]];
+            self.longest = [Duration::ZERO, self.longest[0]];
             self.samples_in_batch = 0;
         }
     }
@@ -51,8 +60,11 @@ impl RandomLoss {
 
     /// Returns whether the latest loss looks random, given the path's shortest round trip.
     pub(crate) fn is_likely(&self, min_round_trip: Duration) -> bool {
-        let queue = self.shortest[0].min(self.shortest[1]).saturating_sub(min_round_trip);
-        let has_queue = queue > (min_round_trip / 8).clamp(MIN_QUEUE, MAX_QUEUE);
+        let shortest = self.shortest[0].min(self.shortest[1]);
+        let jitter = self.longest[0].max(self.longest[1]).saturating_sub(shortest);
+        let tolerance = (min_round_trip / 8).min(jitter / 2).clamp(MIN_QUEUE, MAX_QUEUE);
+
+        let has_queue = shortest.saturating_sub(min_round_trip) > tolerance;
         !has_queue && self.loss_rate < MAX_RANDOM_LOSS_RATE
     }
 }
@@ -76,11 +88,20 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_an_eighth_of_the_round_trip_between_4_and_16_ms() {
+    fn with_much_jitter_a_queue_is_an_eighth_of_the_round_trip_between_4_and_16_ms() {
+        let path = |shortest| after_round_trips([shortest, shortest + 40].repeat(8));
+
         for (min, longest_without_queue) in [(2, 6), (80, 90), (600, 616)] {
-            assert!(after_round_trips([longest_without_queue; 16]).is_likely(MS * min));
-            assert!(!after_round_trips([longest_without_queue + 1; 16]).is_likely(MS * min));
+            assert!(path(longest_without_queue).is_likely(MS * min));
+            assert!(!path(longest_without_queue + 1).is_likely(MS * min));
         }
+    }
+
+    #[test]
+    fn on_a_steady_path_the_short_queue_of_codel_counts() {
+        assert!(!after_round_trips([155, 158].repeat(8)).is_likely(MS * 150));
+        assert!(after_round_trips([154, 158].repeat(8)).is_likely(MS * 150));
+        assert!(after_round_trips([155, 166].repeat(8)).is_likely(MS * 150));
     }
 
     #[test]
@@ -104,6 +125,16 @@ mod tests {
 
             assert_eq!(path.is_likely(MS * 50), is_random, "one in {one_in}");
         }
+    }
+
+    #[test]
+    fn small_packets_lower_the_loss_rate_only_by_their_size() {
+        let mut path = after_round_trips([50]);
+        path.record_loss(12 * u64::from(MTU), MTU);
+
+        (0..200).for_each(|_| path.record_delivery(50, MTU));
+
+        assert!(!path.is_likely(MS * 50));
     }
 
     #[test]
