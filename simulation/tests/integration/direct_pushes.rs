@@ -113,9 +113,12 @@ fn a_small_write_takes_one_hop_and_one_push_per_node_over_quic_and_udp() {
 
 #[test]
 fn over_tcp_writes_use_the_tree_and_need_no_more_connections() {
-    let mut sim = settled(distant_network(1, Transport::Tcp), 20, FAST);
-    latency(&mut sim, 100);
-    assert_eq!(direct_pushes(&sim), 0);
+    // Only in the smaller cluster does gossip alone connect the writer to all others.
+    for count in [12, 20] {
+        let mut sim = settled(distant_network(1, Transport::Tcp), count, FAST);
+        latency(&mut sim, 100);
+        assert_eq!(direct_pushes(&sim), 0, "{count} nodes");
+    }
 
     let connections = |rate| -> usize {
         let sim = settled(distant_network(1, Transport::Tcp), 32, rate);
@@ -144,6 +147,11 @@ fn copies_that_exceed_the_budget_or_one_round_trip_use_the_tree() {
     let mut distant = fast_cluster(1, 20);
     latency(&mut distant, 200_000);
     assert!(from_writer(&distant) < 12);
+
+    // These copies fit into one round trip, but not into the budget.
+    let mut small_budget = settled(distant_network(1, Transport::Quic), 16, FAST / 2);
+    latency(&mut small_budget, 100_000);
+    assert_eq!(direct_pushes(&small_budget), 0);
 
     let mut nearby = distant_network(1, Transport::Quic);
     nearby.links.delay = MS / 2..MS;

@@ -33,17 +33,17 @@ struct Pair {
     network: Network,
     receiver: ConnectionSender,
     inbox: Inbox,
-    _sender_inbox: Inbox,
+    sender_inbox: Inbox,
 }
 
 impl Pair {
     async fn connect(link: LinkProfile, seed: u64) -> Pair {
         let network = Network::new(LinkProfile { loss: 0.0, ..link }, seed);
-        let (sender, _sender_inbox) = network.add_host().open("a").await;
+        let (sender, sender_inbox) = network.add_host().open("a").await;
         let (receiver, inbox) = network.add_host().open("b").await;
 
         let to = Destination::node("b", receiver.local_addrs());
-        let mut pair = Pair { sender, to, network, receiver, inbox, _sender_inbox };
+        let mut pair = Pair { sender, to, network, receiver, inbox, sender_inbox };
         pair.send(0, 4);
         pair.receive().await;
         sleep(link.delay * 4).await;
@@ -83,6 +83,18 @@ impl Pair {
         sent_at.elapsed()
     }
 
+    /// Returns the round trip that the sender's transport reports with a message from its peer.
+    async fn loaded_round_trip(&mut self) -> Duration {
+        let to_sender = Destination::node("a", self.sender.local_addrs());
+        self.receiver.send(&to_sender, Bytes::from_static(b"ping")).unwrap();
+        loop {
+            if let Some(Inbound::Message(message)) = soon("a ping", self.sender_inbox.recv()).await
+            {
+                return message.loaded_round_trip.unwrap();
+            }
+        }
+    }
+
     /// Sends small messages at a steady rate.
     async fn send_for(&self, duration: Duration, period: Duration) {
         let begin = Instant::now();
@@ -114,6 +126,22 @@ async fn every_accepted_message_arrives_while_its_connection_lasts() {
         }
         assert_eq!(pair.sender.stats().connections_opened, 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_unacknowledged_pushes_add_to_the_loaded_round_trip() {
+    let mut pair = Pair::connect(link(50, 0.0), 0).await;
+    (0..60).for_each(|_| pair.send(0, 5_000));
+    assert!(pair.loaded_round_trip().await > MS * 200, "behind a backlog");
+
+    let mut pair = Pair::connect(link(50, 0.0), 0).await;
+    for _ in 0..60 {
+        pair.transfer(5_000).await;
+    }
+    assert!(pair.loaded_round_trip().await < MS * 80, "after acknowledged pushes");
+
+    pair.send(0, 1_000_000);
+    assert!(pair.loaded_round_trip().await < MS * 80, "behind bulk data");
 }
 
 #[tokio::test(start_paused = true)]
