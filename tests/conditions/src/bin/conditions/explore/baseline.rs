@@ -8,6 +8,13 @@ use super::program::output;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
+/// Copies a commit, with this checkout's network and cases, so that it supports all words. Only
+/// `host.rs`, which starts the nodes, stays its own. Cargo reuses a build by the files' times.
+const COPY_WITH_OUR_CASES: &str = r#"
+    copy_release "$1" "$2"
+    tar -c --exclude=host.rs tests/conditions/src | tar -x -C "$2"
+"#;
+
 /// Returns the path of the program for `--against`, which names a file or a commit.
 pub(super) fn program(against: Option<&str>) -> Result<PathBuf, String> {
     if let Some(path) = against.map(Path::new).filter(|path| path.is_file()) {
@@ -19,11 +26,8 @@ pub(super) fn program(against: Option<&str>) -> Result<PathBuf, String> {
     let target = target.join(env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into()));
     let name = format!("conditions-{}", &commit[..12]);
 
-    let program = target.join("release").join(&name);
-    if !program.is_file() {
-        build(&commit, &name, &target)?;
-    }
-    Ok(program)
+    build(&commit, &name, &target)?;
+    Ok(target.join("release").join(&name))
 }
 
 fn last_release() -> Result<String, String> {
@@ -38,7 +42,7 @@ fn named_commit(name: &str) -> Result<String, String> {
 /// Builds a commit in our own target directory, so that it shares the compiled dependencies.
 fn build(commit: &str, name: &str, target: &Path) -> Result<(), String> {
     let source = target.join("tmp").join(name);
-    with_ci_library(r#"copy_release "$1" "$2""#, &[commit, &source.to_string_lossy()])?;
+    with_ci_library(COPY_WITH_OUR_CASES, &[commit, &source.to_string_lossy()])?;
     rename_program(&source.join("tests/conditions/Cargo.toml"), name)
         .map_err(|error| format!("cannot prepare {}: {error}", source.display()))?;
 
