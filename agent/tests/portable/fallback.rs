@@ -16,7 +16,7 @@ async fn the_cluster_runs_on_tcp_while_udp_is_blocked() {
 
     let Some(visit) = Visit::start_with(&[TOLERATE_STALLS]).await else { return };
     let demo_page: String = visit.run("return location.href").await;
-    let live_page = format!("{}/operator", visit.demo.url);
+    let live_page = format!("{}/operator/{}", visit.demo.url, visit.demo.token);
     the_links_switch_and_no_node_is_marked_dead(&visit).await;
     a_split_separates_the_sides(&visit).await;
     each_fault_of_a_node_is_detected(&visit).await;
