@@ -13,6 +13,8 @@ use rustix::fs::{Access, access};
 use super::directory::Directory;
 use super::owner::Owner;
 
+const ROOT: u32 = 0;
+
 pub(super) struct DefaultDirectory {
     /// `None` if the user has no home directory.
     path: Option<PathBuf>,
@@ -31,11 +33,21 @@ impl DefaultDirectory {
     }
 
     /// Fails if another user controls the directory, and could thereby choose this node's keys.
+    ///
+    /// It also fails if its parent would be created in another user's home, as under `sudo -E`,
+    /// where that user could then not use it.
     pub(super) fn trusted_path(&self) -> io::Result<&Path> {
         let path = self.path.as_deref().ok_or_else(|| io::Error::other("this user has no home"))?;
         let user = rustix::process::geteuid().as_raw();
         if path.metadata().is_ok_and(|found| found.uid() != user) {
             return Err(io::Error::other("it belongs to another user"));
+        }
+
+        let parent = path.parent().filter(|parent| !parent.exists());
+        let above =
+            parent.and_then(|parent| parent.ancestors().find_map(|dir| dir.metadata().ok()));
+        if above.is_some_and(|above| ![user, ROOT].contains(&above.uid())) {
+            return Err(io::Error::other("it would be in the home of another user"));
         }
         Ok(path)
     }

@@ -223,6 +223,20 @@ fn a_directory_of_another_user_is_neither_read_nor_written() {
 }
 
 #[test]
+#[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
+fn root_creates_nothing_in_the_home_of_another_user() {
+    if !rustix::process::getuid().is_root() {
+        return eprintln!("skipped: only root can give a directory to another user");
+    }
+    let home = crate::short_folder();
+    chown(home.path(), Some(65_534), None).expect("the owner is set");
+
+    assert_not_stored(&start(home.path(), &[]).run(&["set", "zone", "a"]), "another user");
+
+    assert_eq!(paths(home.path()), [] as [PathBuf; 0]);
+}
+
+#[test]
 fn stored_keys_that_leave_no_room_for_a_configured_one_do_not_prevent_the_start() {
     let home = crate::short_folder();
     let agent = start(home.path(), &[]);
