@@ -180,6 +180,7 @@ impl Driver {
                 && self.shared.core()?.node.may_stop()
             {
                 self.push_last_writes()?;
+                self.log_unconfirmed_writes()?;
                 return Ok(reason);
             }
 
@@ -218,6 +219,15 @@ impl Driver {
 
         for transmit in transmits {
             self.send(transmit);
+        }
+        Ok(())
+    }
+
+    /// Warns if the node stops although no peer has confirmed its last writes.
+    fn log_unconfirmed_writes(&self) -> Result<(), CloseReason> {
+        let has_given_up = Inspector::new(&self.shared.core()?.node).has_given_up_last_writes();
+        if has_given_up {
+            tracing::warn!("no peer has confirmed the last writes of this node; they may be lost");
         }
         Ok(())
     }

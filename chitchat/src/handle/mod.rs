@@ -736,6 +736,8 @@ impl ChitchatHandle {
     /// until it has handed that write over, for at most 15 s. Further writes are rejected. It does
     /// not wait again after a [`leave`](Self::leave), without which peers report it as failed.
     ///
+    /// If the time runs out or all peers are marked dead, it logs a warning and returns `Ok`.
+    ///
     /// The ports are free when this returns. Calling it again has no effect, and once it has been
     /// polled, the node stops even if the future is dropped.
     ///

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat::transport::memory::MemoryNetwork;
+use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::transport::{
     Destination, Inbound, OpenOptions, Transport, TransportReceiver, TransportSender,
 };
@@ -194,4 +194,32 @@ async fn a_node_that_is_not_synced_after_a_minute_says_once_what_it_is_waiting_f
     assert!(reports.iter().any(|line| line.contains("a reply from a seed")), "{reports:#?}");
     let names_state = |line: &String| line.contains("exceed the limits") && line.contains("large");
     assert!(reports.iter().any(names_state), "{reports:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_warns_only_if_it_gives_up_on_its_last_write() {
+    let clear = Conditions::default();
+    let cases = [
+        ("a clear link", clear.clone(), 0),
+        ("the time is up", clear.clone().with_rate(20_000), 1),
+        ("the peer is marked dead", clear.with_loss(1.0), 1),
+    ];
+
+    for (case, conditions, expected) in cases {
+        let lines = record();
+        let network = MemoryNetwork::new(1);
+        let _a = spawn_at(&network, "10.0.0.1", virtual_node("a")).await;
+        let b = spawn_at(&network, "10.0.0.2", virtual_node("b").seeds(["10.0.0.1:7280"])).await;
+        b.synced().await.unwrap();
+
+        network.set_conditions(conditions);
+        b.set_many((0..60).map(|key| (key.to_string(), noise(key, 10_000)))).unwrap();
+        b.shutdown().await.unwrap();
+
+        let logged = lines.take();
+        let is_warning = |(level, line): &&(Level, String)| {
+            *level == Level::WARN && line.contains("no peer has confirmed the last writes")
+        };
+        assert_eq!(logged.iter().filter(is_warning).count(), expected, "{case}: {logged:#?}");
+    }
 }

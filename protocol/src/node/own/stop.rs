@@ -8,6 +8,7 @@ use crate::leave::{Goal, Leave};
 use crate::message::GossipKind;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
+use crate::node::inspector::Inspector;
 use crate::node::receive::Context;
 use crate::time::Timestamp;
 
@@ -92,5 +93,13 @@ impl Node {
         for (_, member) in self.members.iter_mut() {
             member.contact.acknowledged = 0;
         }
+    }
+}
+
+impl Inspector<'_> {
+    /// Returns whether the wait of [`Node::prepare_stop`] has ended without any confirmation.
+    pub fn has_given_up_last_writes(self) -> bool {
+        let stop = self.node.leaving.as_ref().filter(|leave| !leave.is_announced());
+        stop.and_then(Leave::outcome).is_some_and(|outcome| outcome.confirmed == 0)
     }
 }
