@@ -492,6 +492,7 @@ impl Driver {
         let is_to_seed = target.node_id.is_none() && target.last_path.is_none();
         let fresh =
             is_to_seed && self.shared.core().is_ok_and(|core| core.node.wants_fresh_dial(&target));
+        let has_only_way_back = target.node_id.is_none() && target.addrs.is_empty();
         let destination = destination(target).with_fresh_dial(fresh);
 
         let len = transmit.bytes.len();
@@ -499,8 +500,11 @@ impl Driver {
         if let Err(error) = self.sender.send(&destination, Bytes::from(transmit.bytes)) {
             let kind = self.shared.tallies.send_error(&error);
             tracing::debug!(?destination, len, %error, "a message could not be sent");
+
+            // A peer that leaves may close its connection before it gets the reply.
+            let has_peer_hung_up = has_only_way_back && error == SendError::NoUsableAddress;
             // Do not log a closed transport here: the node is about to stop, and logs that.
-            if error != SendError::Closed {
+            if error != SendError::Closed && !has_peer_hung_up {
                 self.send_failures.record(kind);
             }
         }

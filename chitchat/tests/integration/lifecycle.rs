@@ -11,7 +11,9 @@ use chitchat::transport::{
     TransportReceiver, TransportSender, TransportStats,
 };
 use chitchat::{ChitchatHandle, CloseReason, Error, KeyEvent};
+use chitchat_test_support::log::Log;
 use tokio::sync::Notify;
+use tracing::Level;
 
 use crate::common::{live, noise, soon, spawn_at, until, value, virtual_node};
 
@@ -26,6 +28,8 @@ enum Fault {
     HangingClose,
     /// A message is always ready, and takes longer to handle than the driver works at a stretch.
     Flood,
+    /// Each connection has closed by the time that its request is answered.
+    NoWayBack,
 }
 
 /// A memory transport that fails on purpose.
@@ -74,6 +78,9 @@ impl TransportSender for FaultySender {
                 _ => SendError::TooLarge { len: message.len(), limit: 0 },
             });
         }
+        if self.fault == Fault::NoWayBack && to.node_id().is_none() && to.addrs().is_empty() {
+            return Err(SendError::NoUsableAddress);
+        }
         self.inner.send(to, message)
     }
 
@@ -106,7 +113,7 @@ impl TransportReceiver for FaultyReceiver {
         tokio::select! {
             () = self.trigger.notified() => match self.fault {
                 Fault::Panic => panic!("the test wants it"),
-                Fault::End | Fault::HangingClose => None,
+                Fault::End | Fault::HangingClose | Fault::NoWayBack => None,
                 Fault::Flood => {
                     self.trigger.notify_one();
                     let message = InboundMessage::new("noise".into(), ReplyPath::new(NOWHERE, 0));
@@ -228,6 +235,27 @@ async fn messages_that_cannot_be_sent_are_counted_and_end_nothing() {
     until(&seed, "and the seed knows", |now| live(now) == 2).await;
     let errors = node.stats().send_errors;
     assert_eq!((errors.queue_full, errors.no_usable_address, errors.too_large), (10, 10, 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_to_a_peer_that_has_hung_up_is_counted_but_no_warning() {
+    // The second message that is rejected is a request, which does deserve a warning.
+    for (reject, expected) in [(0, 0), (2, 1)] {
+        let log = Log::start("", Level::INFO);
+        let network = MemoryNetwork::new(1);
+        let _seed = spawn_at(&network, "10.0.0.1", virtual_node("seed")).await;
+        let (fault, trigger) = (Fault::NoWayBack, Arc::new(Notify::new()));
+        let transport = Faulty { inner: network.transport(), fault, trigger, reject };
+        let config = virtual_node("n").seeds(["10.0.0.1:7280"]).build().unwrap();
+        let node = chitchat::spawn(config, transport).await.unwrap();
+
+        tokio::time::sleep(Duration::from_secs(70)).await;
+
+        assert!(node.stats().send_errors.no_usable_address > 1);
+        let lines = log.take();
+        let warnings = lines.iter().filter(|(_, line)| line.contains("x no usable address"));
+        assert_eq!(warnings.count(), expected, "{lines:#?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
