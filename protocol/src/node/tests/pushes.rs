@@ -346,7 +346,7 @@ fn under_a_high_load_only_a_member_that_does_not_keep_up_is_spared() {
     assert_eq!(recipients_of_a_write(&mut net), [1, 2, 3, 4, 5, 6, 7], "the load is low");
 }
 
-/// Agents of 0.1.15 have the annex in every message that can carry the announcement.
+/// Nodes of 0.1.15 never keep up, but omit the annex from those other messages.
 #[test]
 fn only_a_request_or_the_start_of_its_reply_announces_anything() {
     let window = Window::new(1_000);
