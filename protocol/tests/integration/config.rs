@@ -133,7 +133,7 @@ fn initial_key_values_are_checked_like_writes() {
         config.limits.max_keys_per_node = 50;
         config.initial_key_values = (0..51).map(|key| (key.to_string(), "v".into())).collect();
     });
-    assert!(error.to_string().contains("the limit of 50 entries"), "{error}");
+    assert!(error.to_string().contains("`limits.max_keys_per_node` (50)"), "{error}");
 }
 
 #[test]
