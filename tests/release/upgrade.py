@@ -26,6 +26,8 @@ NAMES = ("a", "b", "c")
 LARGE = {"quic": 900_000, "auto": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "udp": 50_000}
 # Seconds between two writes of a node during a restart.
 WRITE_GAP = 0.05
+# 0.1.15 can log this when any peer leaves, whatever its release.
+CLOSED_BY_LEAVER = "x no usable address"
 
 
 def write_and_compare(cluster: Cluster, clients: dict[str, Path], step: int) -> None:
@@ -75,7 +77,9 @@ def is_complete(cluster: Cluster) -> bool:
 def check_logs(cluster: Cluster) -> None:
     for name in NAMES:
         for line in (cluster.folder / f"{name}.log").read_text().splitlines():
-            if any(word in line for word in (" WARN ", " ERROR ", "marked dead")):
+            is_alarming = any(word in line for word in (" WARN ", " ERROR ", "marked dead"))
+            is_excused = cluster.transport == "tcp" and CLOSED_BY_LEAVER in line
+            if is_alarming and not is_excused:
                 raise RuntimeError(f"{name} has logged over {cluster.transport}: {line}")
 
 
