@@ -2,8 +2,7 @@
 //!
 //! Each *push* of a change costs every node a message, whereas one gossip *exchange* can carry many
 //! changes. When the count of recent changes exceeds a limit, the cluster is *busy*, and the node
-//! batches changes into exchanges instead of pushing them. A node that cannot keep up lowers its
-//! limit, and tells its peers, which spare it their pushes while the load is *high*.
+//! batches changes into exchanges instead of pushing them.
 //!
 //! The count also determines how long to delay *lists*, the messages from which neighbours detect
 //! lost pushes. Delays are multiples of the configured `push_delay`.
@@ -15,9 +14,9 @@ use crate::id::NodeId;
 use crate::pushes::Wait;
 use crate::time::Timestamp;
 use crate::tuning::{
-    BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG, FEW_CHANGES, HIGH_LOAD,
-    LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY, MAX_PAUSE_DELAYS,
-    QUEUED_PEERS, QUIET_SHARE, busy_changes,
+    BUSY_CHANGES, BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG,
+    FEW_CHANGES, LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY,
+    MAX_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE, busy_changes,
 };
 
 /// One delta counts as at most this many changes or entries. Otherwise a single fast writer would
@@ -69,7 +68,7 @@ pub(super) struct Load {
     /// The count above which the cluster is busy: `full_limit`, or as low as [`FEW_CHANGES`] on a
     /// slow host.
     limit: f64,
-    /// The limit on a host that keeps up.
+    /// The limit on a host that keeps up, which is [`BUSY_CHANGES`] with the default settings.
     full_limit: f64,
     /// When `changes` last exceeded the limit. Cleared after [`BUSY_HOLD`], or as soon as the count
     /// falls to the limit's [`QUIET_SHARE`].
@@ -81,7 +80,7 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn new(config: &Config, now: Timestamp) -> Load {
-        let full_limit = busy_changes(config.push_delay, config.push_bytes_per_second);
+        let full_limit = busy_changes(config.push_delay, config.headroom());
         Load {
             changes: 0.0,
             entries: 0.0,
@@ -112,12 +111,12 @@ impl Load {
         }
     }
 
-    /// Raises a lowered limit. A larger budget speeds up only the part above [`HIGH_LOAD`], so that
-    /// a slow host returns to pushes no more often than without it.
+    /// Raises a lowered limit. Headroom speeds up only the part above [`BUSY_CHANGES`], so that a
+    /// slow host returns to pushes no more often than without it.
     fn recover(&mut self, elapsed: Duration) {
         let recovered = self.limit + elapsed.div_duration_f64(LIMIT_RECOVERY);
-        let beyond_high_load = (recovered - self.limit.max(HIGH_LOAD)).max(0.0);
-        let bonus = beyond_high_load * (self.full_limit / HIGH_LOAD - 1.0);
+        let beyond_default = (recovered - self.limit.max(BUSY_CHANGES)).max(0.0);
+        let bonus = beyond_default * (self.full_limit / BUSY_CHANGES - 1.0);
         self.limit = (recovered + bonus).min(self.full_limit);
     }
 
@@ -125,24 +124,10 @@ impl Load {
         self.exceeded_at.is_some()
     }
 
-    /// Returns whether pushes may only go to members that keep up.
-    pub(super) fn is_high(&self) -> bool {
-        self.changes > HIGH_LOAD
-    }
-
-    /// Returns whether the count is in the range in which some nodes batch, and others may not.
-    fn is_near_high(&self) -> bool {
-        self.changes > HIGH_LOAD * QUIET_SHARE
-    }
-
-    /// Returns `false` while this node batches because it has lowered its limit.
-    pub(super) fn keeps_up(&self) -> bool {
-        !self.is_busy() || self.limit >= self.full_limit
-    }
-
-    /// Returns whether a node with a lower limit may be busy, although this one is not.
-    pub(super) fn may_peers_batch(&self) -> bool {
-        self.full_limit > HIGH_LOAD && self.is_near_high() && !self.is_busy()
+    /// Returns whether a node with the default settings may be busy, although this one is not.
+    pub(super) fn relies_on_headroom(&self) -> bool {
+        let may_exceed_default = self.changes > BUSY_CHANGES * QUIET_SHARE;
+        self.full_limit > BUSY_CHANGES && may_exceed_default && !self.is_busy()
     }
 
     pub(super) fn record_change(&mut self) {
@@ -169,13 +154,12 @@ impl Load {
 
     /// Records a peer's reply, and lowers the limit if this host cannot keep up with the pushes.
     ///
-    /// At a low count, that takes both late timers (`lag`) and queued replies. Late timers alone may
-    /// be due to a coarse clock, and queued replies alone to other traffic on the link. Near a high
-    /// load, the pushes themselves may saturate the link, so queued replies are enough.
+    /// That takes both late timers (`lag`) and queued replies. Late timers alone may be due to a
+    /// coarse clock, and queued replies alone to a saturated link.
     pub(super) fn record_reply(&mut self, peer: &str, was_queued: bool, lag: Duration) {
-        let is_behind = was_queued && (!lag.is_zero() || self.is_near_high());
+        let is_host_behind = was_queued && !lag.is_zero();
         let may_be_due_to_pushes = !self.is_busy() && self.changes > FEW_CHANGES;
-        if !is_behind || !may_be_due_to_pushes {
+        if !is_host_behind || !may_be_due_to_pushes {
             self.queued.clear();
         } else if self.queued.iter().all(|known| **known != *peer) {
             self.queued.push(peer.into());
@@ -201,7 +185,8 @@ impl Load {
 
     /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        let own_wait = if condition.is_overloaded || !self.keeps_up() {
+        let exceeds_lowered_limit = self.is_busy() && self.limit < self.full_limit;
+        let own_wait = if condition.is_overloaded || exceeds_lowered_limit {
             Some(Wait::SlowHost)
         } else {
             self.is_busy().then_some(Wait::BusyCluster)
@@ -277,12 +262,12 @@ mod tests {
         let mut load = Load::new(&config, Timestamp::ZERO);
         load.record_delta(10_000, 10_000);
         assert_eq!(mode(&load, &config, NO_LAG), fastest, "one batch");
-        (0..300).for_each(|_| load.record_change());
+        (0..100).for_each(|_| load.record_change());
         assert!(matches!(mode(&load, &config, NO_LAG), Mode::Exchange(_)));
         let late = Duration::from_millis(45);
         assert_eq!(mode(&load, &config, late), Mode::Rounds);
         let mut later = load.clone();
-        later.advance(&config, Timestamp::from_millis(5_000));
+        later.advance(&config, Timestamp::from_millis(4_000));
         assert_eq!(mode(&later, &config, late), fastest, "quiet again");
         config.max_push_delay = Some(config.push_delay);
         assert_eq!(mode(&load, &config, late), fastest);
@@ -291,8 +276,7 @@ mod tests {
     #[test]
     fn a_load_that_wavers_around_the_threshold_switches_the_mode_once() {
         let mut load = Load::new(&config(), Timestamp::ZERO);
-        let counts =
-            [220, 290, 220, 290, 220, 130].map(|per_second| switches(&mut load, per_second));
+        let counts = [70, 90, 70, 90, 70, 40].map(|per_second| switches(&mut load, per_second));
         assert_eq!(counts, [0, 1, 0, 0, 0, 1]);
     }
 
@@ -330,18 +314,6 @@ mod tests {
         assert!(next_try > Some(10), "{next_try:?}");
     }
 
-    #[test]
-    fn near_a_high_load_a_saturated_link_counts_like_a_slow_host() {
-        for (per_second, keeps_up) in [(50, true), (70, false)] {
-            let mut load = Load::new(&config(), Timestamp::ZERO);
-            switches(&mut load, per_second);
-
-            ["a", "b"].into_iter().for_each(|peer| load.record_reply(peer, true, NO_LAG));
-
-            assert_eq!(load.keeps_up(), keeps_up, "{per_second} per second");
-        }
-    }
-
     fn load_with(push_bytes_per_second: u64) -> Load {
         Load::new(&Config { push_bytes_per_second, ..config() }, Timestamp::ZERO)
     }
@@ -350,7 +322,7 @@ mod tests {
     fn the_limit_grows_with_the_budget_up_to_a_thousand_changes_per_second() {
         let limits =
             [1 << 10, 64 << 10, 128 << 10, 4 << 20, u64::MAX].map(|rate| load_with(rate).limit);
-        assert_eq!(limits, [80.0, 256.0, 512.0, 1_000.0, 1_000.0]);
+        assert_eq!(limits, [80.0, 80.0, 160.0, 1_000.0, 1_000.0]);
 
         // With shorter delays, the count covers less time.
         let limit_with_delay = |millis| {

@@ -31,8 +31,8 @@ fn frequent_writes_are_as_fast_as_rare_ones_on_every_transport() {
 #[test]
 fn nodes_with_the_default_are_not_slowed_down_by_the_others() {
     let loads = [
-        "conn quic rate=400",
-        "rate=400",
+        "conn quic rate=150",
+        "rate=150",
         "conn quic rate=400 rtt=50",
         // The nodes with the default run out of budget as relays.
         "conn rate=400 size=1000",
