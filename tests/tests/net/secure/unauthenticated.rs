@@ -93,16 +93,15 @@ pub(crate) async fn a_listener_with_the_name_of_another_gets_no_message<W: Wire>
         loop {
             sender.send(&to, Bytes::from_static(b"for bob only")).unwrap();
             let inbound = timeout(Duration::from_millis(50), receiver.recv()).await;
-            if let Ok(Some(Inbound::Report(Report::IdentityRejected {
-                expected, presented, ..
-            }))) = inbound
+            if let Ok(Some(Inbound::Report(Report::AnotherNode { expected, presented, .. }))) =
+                inbound
             {
                 return (expected, presented);
             }
         }
     };
     let (expected, presented) = timeout(GUARD, rejected).await.expect("no report");
-    assert_eq!(expected.as_deref(), Some("bob"));
+    assert_eq!(&*expected, "bob");
     assert_eq!(presented.as_deref(), Some("chitchat://secure/mallory"));
     while let Ok(session) = rogue.sessions.try_recv() {
         let received = timeout(GUARD, session.recv()).await.expect("it is not closed");
