@@ -91,6 +91,11 @@ impl Case {
             }
         }
         sim.expect_within(30, "all see all", Sim::all_see_all);
+        if self.is_far {
+            // On such links, the following rounds may not be enough for that.
+            let are_synced = |sim: &Sim| sim.running().all(|(_, host)| host.is_synced());
+            sim.expect_within(30, "all are synced", are_synced);
+        }
         sim.run_rounds(6);
         let bottleneck = Bottleneck::new(self.kbit, QUEUE);
         match self.slow {
