@@ -36,7 +36,7 @@ impl<P: Protocol> Hub<P> {
     /// Returns whether the node is too overloaded to accept a new client.
     ///
     /// Call it before [`judge`](Self::judge). `is_behind` is whether the transport's own input
-    /// [lags](crate::Lag). The IP addresses of authenticated peers are exempt.
+    /// lags. The IP addresses of authenticated peers are exempt.
     ///
     /// Calling this is optional. It helps transports in which even a waiting client costs CPU time.
     #[must_use]
