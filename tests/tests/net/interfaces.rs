@@ -20,7 +20,7 @@ fn expect_only_ever(node: &Process, node_id: &str, addr: &str) {
 }
 
 /// Four hosts with a private IPv4 network on `eth0`, and public IPv6 with the default route on `wan`.
-/// Host `d` advertises both addresses, as a node of 0.1.1 would.
+/// Host `d` advertises both addresses.
 fn gossip_stays_on_the_private_network(transport: &'static str, seeds_of_first: &[&str]) {
     let Some(mut network) = Network::new() else { return };
     let starter = Starter::new(transport);
