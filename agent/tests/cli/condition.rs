@@ -187,7 +187,8 @@ fn the_pods_of_the_manifests_are_not_ready_alone_and_can_start_together() {
         }
     }
     let first = Agent::start("a", &["--ready-min-nodes=2"]);
-    assert!(first.get("/ready").contains("fewer than 2"));
+    // For its first milliseconds, a node does not know yet that it has no seeds.
+    block_until("it lacks a peer", || first.get("/ready").contains("fewer than 2"));
     let second = Agent::start("b", &["--ready-min-nodes=2", "--seeds", first.addr()]);
     for pod in [&first, &second] {
         block_until("it is ready", || pod.get("/ready") == "ready\n");
