@@ -28,6 +28,8 @@ LARGE = {"quic": 900_000, "auto": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "
 WRITE_GAP = 0.05
 # 0.1.15 can log this when any peer leaves, whatever its release.
 CLOSED_BY_LEAVER = "x no usable address"
+# This reports a busy machine, and says nothing about either build.
+STALLED = "this process did not run for"
 
 
 def write_and_compare(cluster: Cluster, clients: dict[str, Path], step: int) -> None:
@@ -78,8 +80,8 @@ def check_logs(cluster: Cluster) -> None:
     for name in NAMES:
         for line in (cluster.folder / f"{name}.log").read_text().splitlines():
             is_alarming = any(word in line for word in (" WARN ", " ERROR ", "marked dead"))
-            is_excused = cluster.transport == "tcp" and CLOSED_BY_LEAVER in line
-            if is_alarming and not is_excused:
+            is_due_to_leave = cluster.transport == "tcp" and CLOSED_BY_LEAVER in line
+            if is_alarming and not is_due_to_leave and STALLED not in line:
                 raise RuntimeError(f"{name} has logged over {cluster.transport}: {line}")
 
 
