@@ -39,6 +39,7 @@
 //! | --- | --- | --- |
 //! | offer | "you can pull this log from me" | a delta with a head, but no range of entries |
 //! | piece | a slice of a large value | the last delta of a part with the annex *piece* |
+//! | announcement | "I do not keep up with pushes" | the annex *busy* in a request, or in the first message of its reply |
 //! | doubt | "this member's port is closed to me" | in a request, a cell with the highest age |
 //! | accusation | "this member is not alive" | in a request, [`Cell::NotAlive`](crate::digest::Cell::NotAlive) for a member that the recipient considers alive |
 

@@ -184,6 +184,12 @@ impl<'m> GossipKind<'m> {
         }
     }
 
+    /// Returns whether the sender keeps up with pushes, if this message says so (rule N5).
+    pub(crate) fn keeps_up(self, annex: Option<&Annex>) -> Option<bool> {
+        let announces = matches!(self, GossipKind::Request(_) | GossipKind::Reply(Window(1..)));
+        announces.then_some(annex != Some(&Annex::Busy))
+    }
+
     /// Returns the token in the message's header, if this kind carries one.
     pub(crate) fn token(self, header: &Header<'_>) -> Option<Token> {
         (self.is_reply() || self == GossipKind::FollowUp).then_some(Token(header.nonce))
@@ -258,6 +264,11 @@ impl<'a> Gossip<'a> {
     /// This also works for a message that is dropped before its echo is looked up.
     pub(crate) fn wants_reply(&self) -> bool {
         !self.is_reply && self.wants > 0
+    }
+
+    /// Returns the annex with which this message of an exchange says whether its sender keeps up.
+    pub(crate) fn announcement(&self, keeps_up: bool) -> Option<&'static Annex> {
+        (self.wants > 0 && !keeps_up).then_some(&Annex::Busy)
     }
 
     /// Creates a request. Only a node that is leaving includes deltas.

@@ -26,9 +26,7 @@ pub(super) fn is_suitable(
     let are_ready = !recipients.expects_gaps && recipients.direct.iter().all(is_ready);
 
     // One slow member is just as slow behind a relay, whereas several point to this node's uplink.
-    let is_slow = |member: &&Member| {
-        member.contact.round_trip.is_congested(now) || member.contact.reach.misses(now) > 0
-    };
+    let is_slow = |member: &&Member| member.contact.is_slow(now);
     let is_uplink_clear = members.clone().filter(is_slow).count() < QUEUED_PEERS;
 
     let bytes = len.saturating_add(PUSH_OVERHEAD).saturating_mul(recipients.count());

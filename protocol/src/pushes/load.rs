@@ -2,7 +2,8 @@
 //!
 //! Each *push* of a change costs every node a message, whereas one gossip *exchange* can carry many
 //! changes. When the count of recent changes exceeds a limit, the cluster is *busy*, and the node
-//! batches changes into exchanges instead of pushing them.
+//! batches changes into exchanges instead of pushing them. A node that cannot keep up lowers its
+//! limit, and tells its peers, which spare it their pushes while the load is *high*.
 //!
 //! The count also determines how long to delay *lists*, the messages from which neighbours detect
 //! lost pushes. Delays are multiples of the configured `push_delay`.
@@ -14,9 +15,9 @@ use crate::id::NodeId;
 use crate::pushes::Wait;
 use crate::time::Timestamp;
 use crate::tuning::{
-    BUSY_CHANGES, BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG,
-    FEW_CHANGES, LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY,
-    MAX_PAUSE_DELAYS, QUEUED_PEERS, QUIET_SHARE, busy_changes,
+    BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG, FEW_CHANGES, HIGH_LOAD,
+    LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY, LOAD_PAUSE_DELAYS,
+    QUEUED_PEERS, QUIET_SHARE, SLOW_HOST_LAG, THROTTLED_WRITERS, busy_changes,
 };
 
 /// One delta counts as at most this many changes or entries. Otherwise a single fast writer would
@@ -53,22 +54,34 @@ pub(crate) struct Condition {
     pub(crate) is_spoke: bool,
 }
 
+/// A peer's reply to a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reply<'a> {
+    pub(crate) peer: &'a str,
+    /// Whether a long queue delayed the exchange.
+    pub(crate) was_queued: bool,
+    /// Whether the peer says that it keeps up with pushes.
+    pub(crate) peer_keeps_up: bool,
+}
+
 /// Exponentially decaying counts of recent changes.
 ///
 /// They are valid as of `counted_at`, so call [`Load::advance`] before recording anything.
 #[derive(Clone, Debug)]
 pub(super) struct Load {
-    /// The number of changes. It must never exceed the number of writes, or exchanges would outlast
-    /// the load that caused them.
+    /// The number of changes. It must not exceed the number of writes at the nodes with the largest
+    /// batches, or exchanges would outlast the load that caused them.
     changes: f64,
     /// The number of entries in those changes, which only affects the time between exchanges.
     entries: f64,
+    /// The number of keys in this node's latest write, as an estimate for those of its peers.
+    keys_per_write: u64,
     /// The number of members that have joined or restarted.
     starts: f64,
     /// The count above which the cluster is busy: `full_limit`, or as low as [`FEW_CHANGES`] on a
     /// slow host.
     limit: f64,
-    /// The limit on a host that keeps up, which is [`BUSY_CHANGES`] with the default settings.
+    /// The limit on a host that keeps up.
     full_limit: f64,
     /// When `changes` last exceeded the limit. Cleared after [`BUSY_HOLD`], or as soon as the count
     /// falls to the limit's [`QUIET_SHARE`].
@@ -80,10 +93,11 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn new(config: &Config, now: Timestamp) -> Load {
-        let full_limit = busy_changes(config.push_delay, config.headroom());
+        let full_limit = busy_changes(config.push_delay, config.push_bytes_per_second);
         Load {
             changes: 0.0,
             entries: 0.0,
+            keys_per_write: 1,
             starts: 0.0,
             limit: full_limit,
             full_limit,
@@ -111,12 +125,12 @@ impl Load {
         }
     }
 
-    /// Raises a lowered limit. Headroom speeds up only the part above [`BUSY_CHANGES`], so that a
-    /// slow host returns to pushes no more often than without it.
+    /// Raises a lowered limit. A larger budget speeds up only the part above [`HIGH_LOAD`], so that
+    /// a slow host returns to pushes no more often than without it.
     fn recover(&mut self, elapsed: Duration) {
         let recovered = self.limit + elapsed.div_duration_f64(LIMIT_RECOVERY);
-        let beyond_default = (recovered - self.limit.max(BUSY_CHANGES)).max(0.0);
-        let bonus = beyond_default * (self.full_limit / BUSY_CHANGES - 1.0);
+        let beyond_high_load = (recovered - self.limit.max(HIGH_LOAD)).max(0.0);
+        let bonus = beyond_high_load * (self.full_limit / HIGH_LOAD - 1.0);
         self.limit = (recovered + bonus).min(self.full_limit);
     }
 
@@ -124,23 +138,48 @@ impl Load {
         self.exceeded_at.is_some()
     }
 
-    /// Returns whether a node with the default settings may be busy, although this one is not.
-    pub(super) fn relies_on_headroom(&self) -> bool {
-        let may_exceed_default = self.changes > BUSY_CHANGES * QUIET_SHARE;
-        self.full_limit > BUSY_CHANGES && may_exceed_default && !self.is_busy()
+    /// Returns whether pushes may only go to members that keep up.
+    pub(super) fn is_high(&self) -> bool {
+        self.changes > HIGH_LOAD
+    }
+
+    /// Returns whether the count is in the range in which some nodes batch, and others may not.
+    fn is_near_high(&self) -> bool {
+        self.changes > HIGH_LOAD * QUIET_SHARE
+    }
+
+    fn exceeds_lowered_limit(&self) -> bool {
+        self.is_busy() && self.limit < self.full_limit
+    }
+
+    /// Returns whether this node can handle a push for each change under a high load.
+    ///
+    /// Lag counts even before the limit is lowered. That takes replies, which in a flood of pushes
+    /// arrive only when seconds of work have piled up.
+    pub(super) fn keeps_up(&self, lag: Duration) -> bool {
+        !self.exceeds_lowered_limit() && lag <= SLOW_HOST_LAG
+    }
+
+    /// Returns whether a node with a lower limit may be busy, although this one is not.
+    pub(super) fn may_peers_batch(&self) -> bool {
+        self.full_limit > HIGH_LOAD && self.is_near_high() && !self.is_busy()
     }
 
     pub(super) fn record_change(&mut self) {
         self.record_delta(1, 1);
     }
 
+    pub(super) fn record_own_write(&mut self, keys: u64) {
+        self.keys_per_write = keys;
+    }
+
     /// Records a delta that spans this many versions and contains this many entries.
     ///
-    /// The entries may be a single batch, so only overwritten versions show that the delta stands
-    /// for several writes.
+    /// A delta does not show where one write ends and the next begins, so its writes are assumed to
+    /// be as large as this node's own, unless it has fewer entries.
     pub(super) fn record_delta(&mut self, versions: u64, entries: u64) {
         let count = |number: u64| number.clamp(1, MAX_CHANGES_PER_DELTA) as f64;
-        self.changes += count(versions / entries.max(1));
+        self.changes += count(versions / entries.min(self.keys_per_write).max(1));
         self.entries += count(entries);
 
         if self.changes > self.limit {
@@ -154,12 +193,16 @@ impl Load {
 
     /// Records a peer's reply, and lowers the limit if this host cannot keep up with the pushes.
     ///
-    /// That takes both late timers (`lag`) and queued replies. Late timers alone may be due to a
-    /// coarse clock, and queued replies alone to a saturated link.
-    pub(super) fn record_reply(&mut self, peer: &str, was_queued: bool, lag: Duration) {
-        let is_host_behind = was_queued && !lag.is_zero();
+    /// At a low count, that takes both late timers (`lag`) and queued replies. Late timers alone may
+    /// be due to a coarse clock, and queued replies alone to other traffic on the link. Near a high
+    /// load, the pushes themselves may saturate the link, so queued replies are enough, unless the
+    /// queue is likely at the peer.
+    pub(super) fn record_reply(&mut self, reply: Reply<'_>, lag: Duration) {
+        let Reply { peer, was_queued, peer_keeps_up } = reply;
+        let may_fill_link = self.is_near_high() && peer_keeps_up;
+        let is_behind = was_queued && (!lag.is_zero() || may_fill_link);
         let may_be_due_to_pushes = !self.is_busy() && self.changes > FEW_CHANGES;
-        if !is_host_behind || !may_be_due_to_pushes {
+        if !is_behind || !may_be_due_to_pushes {
             self.queued.clear();
         } else if self.queued.iter().all(|known| **known != *peer) {
             self.queued.push(peer.into());
@@ -177,16 +220,20 @@ impl Load {
     /// The pause grows near the limit, so that a few fast writers slow down before the whole
     /// cluster becomes busy.
     pub(super) fn own_pause(&self, config: &Config) -> Duration {
+        let (min, max) = LOAD_PAUSE_DELAYS.into_inner();
+        let delays_at_limit =
+            (THROTTLED_WRITERS * f64::from(LOAD_MEMORY) / self.limit).clamp(min.into(), max.into());
+
         // This is 0 at the quiet share of the limit, and 1 at the limit itself.
         let pressure = (self.changes / self.limit - QUIET_SHARE) / (1.0 - QUIET_SHARE);
-        let delays = (pressure.min(1.0) * f64::from(MAX_PAUSE_DELAYS)).max(1.0);
-        config.push_delay.mul_f64(delays)
+        config.push_delay.mul_f64((pressure.min(1.0) * delays_at_limit).max(1.0))
     }
 
     /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        let exceeds_lowered_limit = self.is_busy() && self.limit < self.full_limit;
-        let own_wait = if condition.is_overloaded || exceeds_lowered_limit {
+        // Its peers then push nothing to this node, so it has to fetch the changes itself.
+        let is_spared = self.is_high() && !self.keeps_up(condition.lag);
+        let own_wait = if condition.is_overloaded || self.exceeds_lowered_limit() || is_spared {
             Some(Wait::SlowHost)
         } else {
             self.is_busy().then_some(Wait::BusyCluster)
@@ -239,6 +286,10 @@ mod tests {
         Config::lan("cluster", "node")
     }
 
+    fn queued(peer: &str) -> Reply<'_> {
+        Reply { peer, was_queued: true, peer_keeps_up: true }
+    }
+
     fn mode(load: &Load, config: &Config, lag: Duration) -> Mode {
         load.decide(config, Condition { lag, ..Condition::default() }).mode
     }
@@ -262,12 +313,12 @@ mod tests {
         let mut load = Load::new(&config, Timestamp::ZERO);
         load.record_delta(10_000, 10_000);
         assert_eq!(mode(&load, &config, NO_LAG), fastest, "one batch");
-        (0..100).for_each(|_| load.record_change());
+        (0..300).for_each(|_| load.record_change());
         assert!(matches!(mode(&load, &config, NO_LAG), Mode::Exchange(_)));
         let late = Duration::from_millis(45);
         assert_eq!(mode(&load, &config, late), Mode::Rounds);
         let mut later = load.clone();
-        later.advance(&config, Timestamp::from_millis(4_000));
+        later.advance(&config, Timestamp::from_millis(5_000));
         assert_eq!(mode(&later, &config, late), fastest, "quiet again");
         config.max_push_delay = Some(config.push_delay);
         assert_eq!(mode(&load, &config, late), fastest);
@@ -276,7 +327,8 @@ mod tests {
     #[test]
     fn a_load_that_wavers_around_the_threshold_switches_the_mode_once() {
         let mut load = Load::new(&config(), Timestamp::ZERO);
-        let counts = [70, 90, 70, 90, 70, 40].map(|per_second| switches(&mut load, per_second));
+        let counts =
+            [220, 290, 220, 290, 220, 130].map(|per_second| switches(&mut load, per_second));
         assert_eq!(counts, [0, 1, 0, 0, 0, 1]);
     }
 
@@ -303,7 +355,7 @@ mod tests {
         let after_replies = |peers: [&str; 3], lag| {
             let mut load = Load::new(&config(), Timestamp::ZERO);
             switches(&mut load, 40);
-            peers.into_iter().for_each(|peer| load.record_reply(peer, true, lag));
+            peers.into_iter().for_each(|peer| load.record_reply(queued(peer), lag));
             load
         };
         assert!(!after_replies(["a", "b", "c"], NO_LAG).is_busy(), "a full link");
@@ -314,6 +366,61 @@ mod tests {
         assert!(next_try > Some(10), "{next_try:?}");
     }
 
+    #[test]
+    fn near_a_high_load_a_saturated_link_counts_like_a_slow_host() {
+        for (per_second, keeps_up) in [(50, true), (70, false)] {
+            let mut load = Load::new(&config(), Timestamp::ZERO);
+            switches(&mut load, per_second);
+
+            ["a", "b"].into_iter().for_each(|peer| load.record_reply(queued(peer), NO_LAG));
+
+            assert_eq!(load.keeps_up(NO_LAG), keeps_up, "{per_second} per second");
+        }
+    }
+
+    #[test]
+    fn one_slow_peer_or_several_that_admit_it_do_not_lower_the_limit() {
+        let admitted = |peer| Reply { peer_keeps_up: false, ..queued(peer) };
+        for replies in [[queued("a"), queued("a")], [admitted("a"), admitted("b")]] {
+            let mut load = Load::new(&config(), Timestamp::ZERO);
+            switches(&mut load, 200);
+
+            replies.into_iter().for_each(|reply| load.record_reply(reply, NO_LAG));
+
+            assert!(load.keeps_up(NO_LAG), "{replies:?}");
+        }
+    }
+
+    #[test]
+    fn a_lagging_host_asks_to_be_spared_and_batches_only_under_a_high_load() {
+        let lag = SLOW_HOST_LAG * 2;
+        for (per_second, own_wait) in [(50, None), (150, Some(Wait::SlowHost))] {
+            let mut load = Load::new(&config(), Timestamp::ZERO);
+            switches(&mut load, per_second);
+
+            let decision = load.decide(&config(), Condition { lag, ..Condition::default() });
+
+            assert!(!load.keeps_up(lag) && load.keeps_up(NO_LAG));
+            assert_eq!(decision.own_wait, own_wait, "{per_second} per second");
+        }
+    }
+
+    #[test]
+    fn the_writes_in_a_delta_are_assumed_to_be_as_large_as_this_nodes_own() {
+        let changes = |own_keys, versions, entries| {
+            let mut load = Load::new(&config(), Timestamp::ZERO);
+            load.record_own_write(own_keys);
+            load.record_delta(versions, entries);
+            load.changes
+        };
+
+        assert_eq!(changes(1, 2, 2), 2.0, "single keys");
+        assert_eq!(changes(10, 10, 10), 1.0, "one batch");
+        assert_eq!(changes(10, 20, 20), 2.0, "two batches");
+        assert_eq!(changes(10, 2, 1), 2.0, "an overwritten key");
+        assert_eq!(changes(1, 1_000, 1_000), 3.0, "a fast writer");
+    }
+
     fn load_with(push_bytes_per_second: u64) -> Load {
         Load::new(&Config { push_bytes_per_second, ..config() }, Timestamp::ZERO)
     }
@@ -322,7 +429,7 @@ mod tests {
     fn the_limit_grows_with_the_budget_up_to_a_thousand_changes_per_second() {
         let limits =
             [1 << 10, 64 << 10, 128 << 10, 4 << 20, u64::MAX].map(|rate| load_with(rate).limit);
-        assert_eq!(limits, [80.0, 80.0, 160.0, 1_000.0, 1_000.0]);
+        assert_eq!(limits, [80.0, 256.0, 512.0, 1_000.0, 1_000.0]);
 
         // With shorter delays, the count covers less time.
         let limit_with_delay = |millis| {
@@ -339,7 +446,7 @@ mod tests {
             let mut load = load_with(4 << 20);
             switches(&mut load, per_second);
             for peer in ["a", "b"] {
-                load.record_reply(peer, true, Duration::from_millis(5));
+                load.record_reply(queued(peer), Duration::from_millis(5));
             }
             assert_eq!(load.decide(&config(), Condition::default()).own_wait, Some(Wait::SlowHost));
 

@@ -39,7 +39,7 @@ pub(crate) enum Annex {
     /// The source has more, but sends none of it now. Either it is serving other readers first, or
     /// the reader has not validated its address, or has asked to end the reply.
     ///
-    /// It has no meaning in any other message, where recipients must ignore it.
+    /// In a request or its reply, it says that the sender does not keep up with pushes (rule N5).
     Busy,
 }
 

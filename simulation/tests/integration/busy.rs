@@ -10,6 +10,8 @@ fn costs(count: usize, period: Duration, change: impl Fn(&mut Config)) -> (u64, 
     let mut sim = Sim::cluster_with(1, count, LinkLimits::default(), change);
     sim.checker = None;
     sim.expect_within(20, "all see all", Sim::all_see_all);
+    // Members learn from each other's requests and replies that they keep up.
+    sim.run_rounds(60);
     let step = period / count as u32;
     let steps_per_second = Duration::from_secs(1).div_duration_f64(step) as usize;
     let (mut watched, mut delays) = (None, Vec::new());
@@ -32,13 +34,19 @@ fn costs(count: usize, period: Duration, change: impl Fn(&mut Config)) -> (u64, 
 }
 
 #[test]
-fn under_any_load_pushes_are_faster_than_rounds_and_cost_little_more() {
-    for (count, period_ms) in first_cases(1, [(30, 2_000), (30, 500), (20, 100)]) {
+fn under_a_low_load_and_above_the_limit_changes_are_faster_than_rounds_and_cost_little_more() {
+    for (count, period_ms) in first_cases(1, [(30, 2_000), (30, 500), (20, 50)]) {
         let period = Duration::from_millis(period_ms);
         let rounds = costs(count, period, |config| config.push_fanout = 0);
         let paced = costs(count, period, |_| {});
         assert!(paced.0 < rounds.0 * 2 && paced.1 < rounds.1 * 3 / 4, "{paced:?}, {rounds:?}");
     }
+}
+
+#[test]
+fn just_below_the_limit_a_write_takes_milliseconds_and_costs_about_one_push() {
+    let (bytes, delay) = costs(20, Duration::from_millis(100), |_| {});
+    assert!(bytes < 200 * 256 && delay < Duration::from_millis(20), "{bytes}, {delay:?}");
 }
 
 #[test]

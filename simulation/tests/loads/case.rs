@@ -21,11 +21,12 @@ const WORDS: &[(&str, f64)] = &[
     ("interval", 500.0),
     ("fast", 0.0), // the number of nodes, from the first, that may push 4 MiB/s
     // The load.
-    ("rate", 0.0),    // batches per second in the cluster
-    ("writers", 0.0), // 0 for all
-    ("keys", 1.0),    // per batch
-    ("size", 16.0),   // bytes per value
-    ("rare", 0.0),    // short writes per second by the other nodes; the delays are theirs
+    ("rate", 0.0),     // batches per second in the cluster
+    ("writers", 0.0),  // 0 for all
+    ("keys", 1.0),     // per batch
+    ("distinct", 0.0), // a batch does not overwrite the keys of recent ones
+    ("size", 16.0),    // bytes per value
+    ("rare", 0.0),     // short writes per second by the other nodes; the delays are theirs
     // The network and the hosts.
     ("loss", 0.0),        // percent
     ("rtt", 0.0),         // between any two nodes

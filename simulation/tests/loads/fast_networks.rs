@@ -1,4 +1,4 @@
-//! Nodes whose `push_bytes_per_second` is far above the default (rule N7).
+//! Frequent writes (rule N5), and nodes with far more than the default `push_bytes_per_second` (N7).
 
 use chitchat_simulation::quick_or_full;
 
@@ -31,17 +31,18 @@ fn frequent_writes_are_as_fast_as_rare_ones_on_every_transport() {
 #[test]
 fn nodes_with_the_default_are_not_slowed_down_by_the_others() {
     let loads = [
-        "conn quic rate=150",
-        "rate=150",
+        "conn quic rate=400",
+        "rate=400",
         "conn quic rate=400 rtt=50",
         // The nodes with the default run out of budget as relays.
         "conn rate=400 size=1000",
     ];
 
     for load in quick_or_full(&loads[..1], &loads) {
-        for fast in quick_or_full(&[8][..], &[8, 15]) {
-            // The measured writes are those of the nodes that batch them.
-            let line = format!("{load} nodes=16 writers={fast} rare=10 warm=2 secs=2");
+        for fast in quick_or_full(&[20][..], &[20, 23]) {
+            // The measured writes are those of the nodes that batch them. Fewer writers would be
+            // throttled instead.
+            let line = format!("{load} nodes=24 writers={fast} rare=10 warm=2 secs=2");
             assert_latency(&row(&format!("{line} fast={fast}")), 1.1, &row(&line));
         }
     }
@@ -64,12 +65,39 @@ fn frequent_writes_recover_from_cpu_starvation() {
 }
 
 #[test]
-fn one_member_that_cannot_keep_up_is_not_marked_dead_and_delays_no_other() {
-    for trouble in ["conn odd_share=200", "conn odd_in_kbit=128", "odd_in_kbit=128"] {
-        let secs = quick_or_full(5, 30);
-        let line = format!("{trouble} nodes=10 odd=1 rate=200 warm=2 secs={secs}");
-        assert_latency(&row(&format!("{line} fast=10")), 1.0, &row(&line));
+fn members_that_cannot_keep_up_are_not_marked_dead_and_delay_no_other() {
+    let troubles = [
+        "conn nodes=10 odd=1 odd_share=200",
+        "conn nodes=10 odd=1 odd_in_kbit=128",
+        "nodes=10 odd=1 odd_in_kbit=128",
+        // The late replies of two members must not make the others batch.
+        "conn nodes=8 odd=2 odd_share=200",
+        // A second of pushes keeps these members busy for six.
+        "conn nodes=8 odd=2 odd_share=300",
+    ];
+    let undisturbed = row("conn nodes=10 rate=200 warm=2 secs=1");
+
+    for trouble in troubles {
+        for fast in quick_or_full(&[0][..], &[0, 10]) {
+            let line =
+                format!("{trouble} fast={fast} rate=200 warm=2 secs={}", quick_or_full(15, 30));
+            assert_latency(&row(&line), 2.0, &undisturbed);
+        }
     }
+}
+
+#[test]
+fn far_above_the_limit_all_nodes_keep_batching() {
+    let measured = row("conn quic rate=400 distinct warm=2 secs=3");
+    assert!(measured.figure("messages") < 40.0, "{measured}");
+}
+
+#[test]
+fn a_burst_of_single_keys_does_not_leave_batches_of_keys_to_the_exchanges() {
+    let load = "conn nodes=20 rate=125 keys=5 distinct";
+    let after_burst =
+        row(&format!("{load} secs=0 > keys=1 rate=600 warm=0 secs=1 > warm=5 secs=1"));
+    assert_latency(&after_burst, 2.0, &row(&format!("{load} warm=1 secs=1")));
 }
 
 const LARGE_WRITES: &str = "nodes=8 writers=1 rate=1 rtt=50 size=60000";

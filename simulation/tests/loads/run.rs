@@ -135,8 +135,10 @@ fn play(case: &Case, sim: &mut Sim, totals: &mut Totals) -> Vec<Write> {
         let is_measured = sim.tap.is_some();
         match step {
             Step::Batch(host) => {
-                let entry =
-                    |key| (format!("load{key}"), text_of(case.count("size"), number << 16 | key));
+                let suffix =
+                    if case.has("distinct") { format!("-{}", number % 997) } else { String::new() };
+                let value = |key| text_of(case.count("size"), number << 16 | key);
+                let entry = |key| (format!("load{key}{suffix}"), value(key));
                 let batch: Vec<_> = (0..case.count("keys") as u64).map(entry).collect();
                 let write = write(sim, host, &batch);
                 if is_measured {

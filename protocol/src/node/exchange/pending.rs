@@ -56,6 +56,8 @@ pub(crate) struct RequestOptions {
     /// Members are identified by hashes, rather than by their places in a member set that the peer
     /// must have too (rule P10).
     pub(crate) by_hashes: bool,
+    /// This node keeps up with pushes (rule N5).
+    pub(crate) keeps_up: bool,
     /// The peer's latest token, which validates this node's address (rule P6).
     pub(crate) token: Token,
     /// Bytes of deltas that the peer may send in reply (rule P4).

@@ -196,8 +196,9 @@ fn encode_request(
 ) -> Vec<u8> {
     let gossip = Gossip::request(Some(have), Vec::new(), options.window);
     let header = Header { nonce, ..header.clone() };
+    let annex = gossip.announcement(options.keeps_up);
     Message { header, content: Content::Gossip(gossip) }
-        .encode_with(&EncodeOptions::in_version(options.version))
+        .encode_with_annex(annex, &EncodeOptions::in_version(options.version))
 }
 
 impl Node {
@@ -217,6 +218,7 @@ impl Node {
             version: self.view().version_for(peer),
             is_renegotiated: false,
             by_hashes: !self.members.sets_agree,
+            keeps_up: self.keeps_up(),
             token,
             window,
         }

@@ -191,8 +191,9 @@ impl Node {
             let gossip = Gossip { part, ..gossip };
 
             let header = first_header.take().unwrap_or_else(|| bare.clone());
+            let annex = gossip.announcement(self.keeps_up());
             Message { header, content: Content::Gossip(gossip) }
-                .encode_with(&EncodeOptions::in_version(version))
+                .encode_with_annex(annex, &EncodeOptions::in_version(version))
         };
         let messages = train.messages.into_iter().enumerate().map(encode).collect();
         Encoded { messages, rest, too_large: train.too_large }

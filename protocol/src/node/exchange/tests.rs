@@ -36,6 +36,7 @@ fn request(exchanges: &mut Exchanges, nonce: u64, name: &str, purpose: Purpose) 
         version: WIRE_VERSION_MAX,
         is_renegotiated: false,
         by_hashes: true,
+        keeps_up: true,
         token: Token::NONE,
         window: Window::new(window),
     };

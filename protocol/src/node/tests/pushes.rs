@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use crate::message::{GossipKind, Window};
 use crate::node::Node;
+use crate::pushes::{PushEvent, Reply};
 use crate::test_size::quick_or_full;
+use crate::wire::Annex;
 
 use super::net::{INTERVAL, Net, Sent, Sort, range};
 
@@ -297,4 +300,87 @@ fn a_large_state_is_left_to_rounds_and_single_writes_do_not_wait_behind_it() {
     net.sent.clear();
     net.run_for(INTERVAL * 20);
     assert_eq!(pushes(&net).count(), 0, "it is over");
+}
+
+/// Lets the first seven nodes write for two seconds, at this rate in total.
+fn write_at(net: &mut Net, per_second: u32) {
+    for number in 0..2 * per_second {
+        net.write(number as usize % 7, "key", Some(&format!("{} {number}", net.now)));
+        net.run_for(Duration::from_secs(1) / per_second);
+    }
+}
+
+/// Returns the nodes to which the first one pushes its next write.
+fn recipients_of_a_write(net: &mut Net) -> Vec<usize> {
+    net.run_for(Duration::from_millis(30));
+    net.sent.clear();
+    net.write(0, "probe", Some(&net.now.to_string()));
+    net.run_for(Duration::from_millis(1));
+
+    let mut recipients: Vec<_> =
+        pushes(net).filter(|sent| sent.from == 0).map(|sent| sent.to).collect();
+    recipients.sort_unstable();
+    recipients.dedup();
+    recipients
+}
+
+#[test]
+fn under_a_high_load_only_a_member_that_does_not_keep_up_is_spared() {
+    let mut net = settled(1, 8);
+    write_at(&mut net, 150);
+    assert_eq!(recipients_of_a_write(&mut net), [1, 2, 3, 4, 5, 6, 7], "all keep up");
+
+    for peer in ["node-1", "node-2"] {
+        let reply = Reply { peer, was_queued: true, peer_keeps_up: true };
+        net.node_mut(7).notify_pushes(PushEvent::Reply(reply));
+    }
+    write_at(&mut net, 150);
+    write_at(&mut net, 150);
+    assert_eq!(
+        recipients_of_a_write(&mut net),
+        [1, 2, 3, 4, 5, 6],
+        "the last one has lowered its limit"
+    );
+    net.expect_within(2, "it gets the writes from exchanges", Net::is_converged);
+
+    write_at(&mut net, 10);
+    assert_eq!(recipients_of_a_write(&mut net), [1, 2, 3, 4, 5, 6, 7], "the load is low");
+}
+
+/// Nodes of 0.1.15 never keep up, but omit the annex from those other messages.
+#[test]
+fn only_a_request_or_the_start_of_its_reply_announces_anything() {
+    let window = Window::new(1_000);
+    for kind in [GossipKind::Request(window), GossipKind::Reply(window)] {
+        assert_eq!(kind.keeps_up(None), Some(true));
+        assert_eq!(kind.keeps_up(Some(&Annex::Busy)), Some(false));
+    }
+
+    for kind in [GossipKind::Reply(Window::new(0)), GossipKind::FollowUp, GossipKind::Push] {
+        assert_eq!(kind.keeps_up(None), None);
+    }
+}
+
+#[test]
+fn a_relay_that_falsely_asks_to_be_spared_only_delays_itself() {
+    let hosts = 20;
+    let mut net = settled(1, hosts);
+
+    for liar in quick_or_full(7..10, 7..hosts) {
+        write_at(&mut net, 150);
+        net.run_for(Duration::from_millis(30));
+        let name = format!("node-{liar}");
+        for host in (0..hosts).filter(|host| *host != liar) {
+            net.node_mut(host).members.get_mut(name.as_str()).unwrap().contact.keeps_up = false;
+        }
+
+        net.sent.clear();
+        net.write(0, "probe", Some(&name));
+        net.run_for(Duration::from_millis(20));
+
+        assert!(having(&net, "probe", &name) >= hosts - 1, "{name}");
+        for host in (0..hosts).filter(|host| *host != liar) {
+            net.node_mut(host).members.get_mut(name.as_str()).unwrap().contact.keeps_up = true;
+        }
+    }
 }

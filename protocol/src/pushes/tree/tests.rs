@@ -67,7 +67,7 @@ fn a_branch_goes_to_its_best_member_and_one_without_any_is_reported() {
         best
     );
 
-    for (candidate, expects_gaps) in [(Candidate::Unreachable, true), (Candidate::Served, false)] {
+    for (candidate, expects_gaps) in [(Candidate::Unreachable, true), (Candidate::Skipped, false)] {
         let of = |peer| if far.contains(&peer) { candidate } else { Candidate::Reachable(()) };
         let recipients = tree.recipients(ROOT, FANOUT, of);
         assert_eq!(recipients.expects_gaps, expects_gaps);
