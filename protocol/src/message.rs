@@ -60,8 +60,7 @@ pub(crate) use kind::{Echo, GossipKind, PullStep, Token, Window};
 
 /// Header and content of a message.
 ///
-/// A [`Packet`](crate::wire::Packet) adds the wire version, the compression flag and the annex of a
-/// transfer.
+/// A [`Packet`](crate::wire::Packet) adds the wire version, the compression flag and the annex.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message<'a> {
     /// Fields that every message has.

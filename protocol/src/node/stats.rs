@@ -121,7 +121,8 @@ pub struct Counters {
     pub waits_for_budget: u64,
     /// Times that this node's writes were left to an exchange because of the cluster's write rate.
     pub waits_for_busy_cluster: u64,
-    /// Times that this node's writes were left to an exchange because it was short of CPU time.
+    /// Times that this node's writes were left to an exchange because it was short of CPU time or
+    /// bandwidth.
     pub waits_for_slow_host: u64,
     /// Pulls that had to wait because their source served other readers first.
     pub waits_for_source: u64,

@@ -3,7 +3,7 @@
 //! Each *push* of a change costs every node a message, whereas one gossip *exchange* can carry many
 //! changes. When the count of recent changes exceeds a limit, the cluster is *busy*, and the node
 //! batches changes into exchanges instead of pushing them. A node that cannot keep up lowers its
-//! limit, and tells its peers, which spare it their pushes while the load is *high*.
+//! limit, and tells its peers, which *spare* it their pushes while the load is *high*.
 //!
 //! The count also determines how long to delay *lists*, the messages from which neighbours detect
 //! lost pushes. Delays are multiples of the configured `push_delay`.
@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::id::NodeId;
 use crate::pushes::Wait;
+use crate::pushes::peers::Peers;
 use crate::time::Timestamp;
 use crate::tuning::{
     BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG, FEW_CHANGES, HIGH_LOAD,
@@ -54,16 +55,6 @@ pub(crate) struct Condition {
     pub(crate) is_spoke: bool,
 }
 
-/// A peer's reply to a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reply<'a> {
-    pub(crate) peer: &'a str,
-    /// Whether a long queue delayed the exchange.
-    pub(crate) was_queued: bool,
-    /// Whether the peer says that it keeps up with pushes.
-    pub(crate) peer_keeps_up: bool,
-}
-
 /// Exponentially decaying counts of recent changes.
 ///
 /// They are valid as of `counted_at`, so call [`Load::advance`] before recording anything.
@@ -74,7 +65,8 @@ pub(super) struct Load {
     changes: f64,
     /// The number of entries in those changes, which only affects the time between exchanges.
     entries: f64,
-    /// The number of keys in this node's latest write, as an estimate for those of its peers.
+    /// The number of keys in this node's latest write, as an estimate for those of its peers. It is
+    /// one until the first write.
     keys_per_write: u64,
     /// The number of members that have joined or restarted.
     starts: f64,
@@ -83,6 +75,8 @@ pub(super) struct Load {
     limit: f64,
     /// The limit on a host that keeps up.
     full_limit: f64,
+    /// As of the latest reply.
+    peers: Peers,
     /// When `changes` last exceeded the limit. Cleared after [`BUSY_HOLD`], or as soon as the count
     /// falls to the limit's [`QUIET_SHARE`].
     exceeded_at: Option<Timestamp>,
@@ -101,6 +95,7 @@ impl Load {
             starts: 0.0,
             limit: full_limit,
             full_limit,
+            peers: Peers::default(),
             exceeded_at: None,
             queued: Vec::new(),
             counted_at: now,
@@ -118,7 +113,7 @@ impl Load {
         self.starts *= decay;
         self.recover(elapsed);
 
-        let is_quiet = self.changes <= self.limit * QUIET_SHARE;
+        let is_quiet = self.changes <= self.current_limit() * QUIET_SHARE;
         let has_hold_expired = self.exceeded_at.is_some_and(|at| now.since(at) > BUSY_HOLD);
         if is_quiet || has_hold_expired {
             self.exceeded_at = None;
@@ -132,6 +127,16 @@ impl Load {
         let beyond_high_load = (recovered - self.limit.max(HIGH_LOAD)).max(0.0);
         let bonus = beyond_high_load * (self.full_limit / HIGH_LOAD - 1.0);
         self.limit = (recovered + bonus).min(self.full_limit);
+    }
+
+    pub(super) fn record_peers(&mut self, peers: Peers) {
+        self.peers = peers;
+    }
+
+    /// A member that is spared pushes requests each change that it misses. If that applies to many,
+    /// their requests cost more than batching.
+    fn current_limit(&self) -> f64 {
+        if self.peers.are_many_behind() { self.limit.min(HIGH_LOAD) } else { self.limit }
     }
 
     fn is_busy(&self) -> bool {
@@ -154,15 +159,17 @@ impl Load {
 
     /// Returns whether this node can handle a push for each change under a high load.
     ///
-    /// Lag counts even before the limit is lowered. That takes replies, which in a flood of pushes
-    /// arrive only when seconds of work have piled up.
-    pub(super) fn keeps_up(&self, lag: Duration) -> bool {
-        !self.exceeds_lowered_limit() && lag <= SLOW_HOST_LAG
+    /// Lag and a saturated link count at any load. A node in a flood of pushes applies few of them,
+    /// and its replies arrive only when seconds of work have piled up.
+    pub(super) fn keeps_up(&self, config: &Config, lag: Duration) -> bool {
+        let is_behind =
+            self.exceeds_lowered_limit() || lag > SLOW_HOST_LAG || self.peers.are_many_slow();
+        !is_behind || never_batches(config)
     }
 
     /// Returns whether a node with a lower limit may be busy, although this one is not.
     pub(super) fn may_peers_batch(&self) -> bool {
-        self.full_limit > HIGH_LOAD && self.is_near_high() && !self.is_busy()
+        self.current_limit() > HIGH_LOAD && self.is_near_high() && !self.is_busy()
     }
 
     pub(super) fn record_change(&mut self) {
@@ -182,7 +189,7 @@ impl Load {
         self.changes += count(versions / entries.min(self.keys_per_write).max(1));
         self.entries += count(entries);
 
-        if self.changes > self.limit {
+        if self.changes > self.current_limit() {
             self.exceeded_at = Some(self.counted_at);
         }
     }
@@ -193,16 +200,12 @@ impl Load {
 
     /// Records a peer's reply, and lowers the limit if this host cannot keep up with the pushes.
     ///
-    /// At a low count, that takes both late timers (`lag`) and queued replies. Late timers alone may
-    /// be due to a coarse clock, and queued replies alone to other traffic on the link. Near a high
-    /// load, the pushes themselves may saturate the link, so queued replies are enough, unless the
-    /// queue is likely at the peer.
-    pub(super) fn record_reply(&mut self, reply: Reply<'_>, lag: Duration) {
-        let Reply { peer, was_queued, peer_keeps_up } = reply;
-        let may_fill_link = self.is_near_high() && peer_keeps_up;
-        let is_behind = was_queued && (!lag.is_zero() || may_fill_link);
+    /// That takes both late timers (`lag`) and queued replies. Late timers alone may be due to a
+    /// coarse clock, and queued replies alone to a saturated link.
+    pub(super) fn record_reply(&mut self, peer: &str, was_queued: bool, lag: Duration) {
+        let is_host_behind = was_queued && !lag.is_zero();
         let may_be_due_to_pushes = !self.is_busy() && self.changes > FEW_CHANGES;
-        if !is_behind || !may_be_due_to_pushes {
+        if !is_host_behind || !may_be_due_to_pushes {
             self.queued.clear();
         } else if self.queued.iter().all(|known| **known != *peer) {
             self.queued.push(peer.into());
@@ -220,19 +223,20 @@ impl Load {
     /// The pause grows near the limit, so that a few fast writers slow down before the whole
     /// cluster becomes busy.
     pub(super) fn own_pause(&self, config: &Config) -> Duration {
+        let limit = self.current_limit();
         let (min, max) = LOAD_PAUSE_DELAYS.into_inner();
         let delays_at_limit =
-            (THROTTLED_WRITERS * f64::from(LOAD_MEMORY) / self.limit).clamp(min.into(), max.into());
+            (THROTTLED_WRITERS * f64::from(LOAD_MEMORY) / limit).clamp(min.into(), max.into());
 
         // This is 0 at the quiet share of the limit, and 1 at the limit itself.
-        let pressure = (self.changes / self.limit - QUIET_SHARE) / (1.0 - QUIET_SHARE);
+        let pressure = (self.changes / limit - QUIET_SHARE) / (1.0 - QUIET_SHARE);
         config.push_delay.mul_f64((pressure.min(1.0) * delays_at_limit).max(1.0))
     }
 
     /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
         // Its peers then push nothing to this node, so it has to fetch the changes itself.
-        let is_spared = self.is_high() && !self.keeps_up(condition.lag);
+        let is_spared = self.is_high() && !self.keeps_up(config, condition.lag);
         let own_wait = if condition.is_overloaded || self.exceeds_lowered_limit() || is_spared {
             Some(Wait::SlowHost)
         } else {
@@ -244,14 +248,11 @@ impl Load {
         let may_exceed_hub_budget = condition.is_spoke && self.changes > FEW_CHANGES;
         let prefers_exchange = own_wait.is_some() || member_lists_differ || may_exceed_hub_budget;
 
-        // An exchange costs more than a push, so it must be much less frequent. Only a low
-        // `max_push_delay` can prevent that.
-        let delay = self.exchange_delay(config, condition.lag);
-        let is_too_frequent = delay <= config.push_delay * 2;
-        if !prefers_exchange || is_too_frequent {
+        if !prefers_exchange || never_batches(config) {
             return Decision { mode: Mode::Push(self.list_delay(config)), own_wait: None };
         }
 
+        let delay = self.exchange_delay(config, condition.lag);
         let mode =
             if delay < config.gossip_interval { Mode::Exchange(delay) } else { Mode::Rounds };
         Decision { mode, own_wait }
@@ -271,6 +272,12 @@ impl Load {
     }
 }
 
+/// Returns whether `max_push_delay` rules out exchanges. They cost more than pushes, so they must be
+/// much less frequent.
+fn never_batches(config: &Config) -> bool {
+    config.max_push_delay.is_some_and(|max| max <= config.push_delay * 2)
+}
+
 /// Limits a delay to `max_push_delay`, if that is configured.
 pub(super) fn cap_delay(delay: Duration, config: &Config) -> Duration {
     config.max_push_delay.map_or(delay, |max| max.min(delay))
@@ -284,10 +291,6 @@ mod tests {
 
     fn config() -> Config {
         Config::lan("cluster", "node")
-    }
-
-    fn queued(peer: &str) -> Reply<'_> {
-        Reply { peer, was_queued: true, peer_keeps_up: true }
     }
 
     fn mode(load: &Load, config: &Config, lag: Duration) -> Mode {
@@ -355,7 +358,7 @@ mod tests {
         let after_replies = |peers: [&str; 3], lag| {
             let mut load = Load::new(&config(), Timestamp::ZERO);
             switches(&mut load, 40);
-            peers.into_iter().for_each(|peer| load.record_reply(queued(peer), lag));
+            peers.into_iter().for_each(|peer| load.record_reply(peer, true, lag));
             load
         };
         assert!(!after_replies(["a", "b", "c"], NO_LAG).is_busy(), "a full link");
@@ -367,28 +370,33 @@ mod tests {
     }
 
     #[test]
-    fn near_a_high_load_a_saturated_link_counts_like_a_slow_host() {
-        for (per_second, keeps_up) in [(50, true), (70, false)] {
+    fn a_node_batches_from_a_high_load_if_more_than_a_third_of_the_members_are_behind() {
+        let cases = [(0, 9, false), (3, 9, false), (4, 9, true), (1, 2, false), (2, 2, true)];
+        for (behind, all, batches) in cases {
             let mut load = Load::new(&config(), Timestamp::ZERO);
-            switches(&mut load, per_second);
+            switches(&mut load, 100);
 
-            ["a", "b"].into_iter().for_each(|peer| load.record_reply(queued(peer), NO_LAG));
+            load.record_peers(Peers { all, behind, slow: 0 });
+            load.record_change();
 
-            assert_eq!(load.keeps_up(NO_LAG), keeps_up, "{per_second} per second");
+            assert_eq!(load.is_busy(), batches, "{behind} of {all}");
+            assert!(load.keeps_up(&config(), NO_LAG), "or the state would sustain itself");
         }
     }
 
     #[test]
-    fn one_slow_peer_or_several_that_admit_it_do_not_lower_the_limit() {
-        let admitted = |peer| Reply { peer_keeps_up: false, ..queued(peer) };
-        for replies in [[queued("a"), queued("a")], [admitted("a"), admitted("b")]] {
-            let mut load = Load::new(&config(), Timestamp::ZERO);
-            switches(&mut load, 200);
-
-            replies.into_iter().for_each(|reply| load.record_reply(reply, NO_LAG));
-
-            assert!(load.keeps_up(NO_LAG), "{replies:?}");
+    fn a_node_asks_to_be_spared_while_many_of_its_paths_are_slow() {
+        let mut load = Load::new(&config(), Timestamp::ZERO);
+        for (slow, keeps_up) in [(4, false), (3, true)] {
+            load.record_peers(Peers { all: 9, behind: slow, slow });
+            assert_eq!(load.keeps_up(&config(), NO_LAG), keeps_up, "{slow} of 9");
         }
+    }
+
+    #[test]
+    fn a_node_that_never_batches_does_not_ask_to_be_spared() {
+        let config = Config { max_push_delay: Some(config().push_delay), ..config() };
+        assert!(Load::new(&config, Timestamp::ZERO).keeps_up(&config, SLOW_HOST_LAG * 2));
     }
 
     #[test]
@@ -400,7 +408,7 @@ mod tests {
 
             let decision = load.decide(&config(), Condition { lag, ..Condition::default() });
 
-            assert!(!load.keeps_up(lag) && load.keeps_up(NO_LAG));
+            assert!(!load.keeps_up(&config(), lag) && load.keeps_up(&config(), NO_LAG));
             assert_eq!(decision.own_wait, own_wait, "{per_second} per second");
         }
     }
@@ -446,7 +454,7 @@ mod tests {
             let mut load = load_with(4 << 20);
             switches(&mut load, per_second);
             for peer in ["a", "b"] {
-                load.record_reply(queued(peer), Duration::from_millis(5));
+                load.record_reply(peer, true, Duration::from_millis(5));
             }
             assert_eq!(load.decide(&config(), Condition::default()).own_wait, Some(Wait::SlowHost));
 

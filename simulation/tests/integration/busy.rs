@@ -10,8 +10,6 @@ fn costs(count: usize, period: Duration, change: impl Fn(&mut Config)) -> (u64, 
     let mut sim = Sim::cluster_with(1, count, LinkLimits::default(), change);
     sim.checker = None;
     sim.expect_within(20, "all see all", Sim::all_see_all);
-    // Members learn from each other's requests and replies that they keep up.
-    sim.run_rounds(60);
     let step = period / count as u32;
     let steps_per_second = Duration::from_secs(1).div_duration_f64(step) as usize;
     let (mut watched, mut delays) = (None, Vec::new());

@@ -87,6 +87,25 @@ fn members_that_cannot_keep_up_are_not_marked_dead_and_delay_no_other() {
 }
 
 #[test]
+fn behind_a_full_link_between_sites_all_nodes_batch() {
+    let measured = row("conn nodes=12 rate=200 distinct regions=2 trunk=1000 queue=1000 warm=15");
+    let is_batching = measured.figure("messages") < 65.0;
+    assert!(is_batching && measured.figure("median") < 600.0, "{measured}");
+}
+
+#[test]
+fn a_reader_behind_a_slow_link_with_a_deep_queue_keeps_up_with_batches() {
+    let measured = row("conn nodes=10 rate=200 reader_kbit=128 queue=3000 secs=20");
+    assert!(measured.figure("median") < 1_500.0, "{measured}");
+}
+
+#[test]
+fn frequent_writes_are_fast_before_all_members_have_exchanged_requests() {
+    let at = |rate| row(&format!("nodes=40 warm=2 secs=1 rate={rate}"));
+    assert_latency(&at(125), 1.5, &at(25));
+}
+
+#[test]
 fn far_above_the_limit_all_nodes_keep_batching() {
     let measured = row("conn quic rate=400 distinct warm=2 secs=3");
     assert!(measured.figure("messages") < 40.0, "{measured}");

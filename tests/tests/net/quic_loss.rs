@@ -193,7 +193,7 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
 async fn frequent_small_messages_do_not_queue_up_on_a_long_link() {
     let mut pair = Pair::connect(link(1_500, 0.0), 0).await;
 
-    // A node pushes at most 80 changes per second.
+    // Up to 80 changes per second, a node pushes to a member whatever the state of its path.
     pair.send_for(SECOND * 12, MS * 12).await;
 
     let latency = pair.latency(1).await;

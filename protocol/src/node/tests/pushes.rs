@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::message::{GossipKind, Window};
 use crate::node::Node;
-use crate::pushes::{PushEvent, Reply};
+use crate::pushes::PushEvent;
 use crate::test_size::quick_or_full;
 use crate::wire::Annex;
 
@@ -324,16 +324,33 @@ fn recipients_of_a_write(net: &mut Net) -> Vec<usize> {
     recipients
 }
 
+/// Lets a node's last timers fire late, and the replies of two peers wait in a queue.
+fn lower_limit(net: &mut Net, host: usize) {
+    let now = net.now;
+    let node = net.node_mut(host);
+    for due in [now, now - Duration::from_millis(4)].repeat(8) {
+        node.liveness.lag.record_timer(due, now);
+    }
+    for peer in ["node-1", "node-2"] {
+        node.notify_pushes(PushEvent::Reply { peer, was_queued: true });
+    }
+}
+
+/// Lets all other nodes assume that this one has said whether it keeps up.
+fn claim(net: &mut Net, host: usize, keeps_up: bool) {
+    for other in (0..net.hosts.len()).filter(|other| *other != host) {
+        let member = net.node_mut(other).members.get_mut(format!("node-{host}").as_str()).unwrap();
+        member.contact.claims_to_keep_up = Some(keeps_up);
+    }
+}
+
 #[test]
 fn under_a_high_load_only_a_member_that_does_not_keep_up_is_spared() {
     let mut net = settled(1, 8);
     write_at(&mut net, 150);
     assert_eq!(recipients_of_a_write(&mut net), [1, 2, 3, 4, 5, 6, 7], "all keep up");
 
-    for peer in ["node-1", "node-2"] {
-        let reply = Reply { peer, was_queued: true, peer_keeps_up: true };
-        net.node_mut(7).notify_pushes(PushEvent::Reply(reply));
-    }
+    lower_limit(&mut net, 7);
     write_at(&mut net, 150);
     write_at(&mut net, 150);
     assert_eq!(
@@ -370,17 +387,28 @@ fn a_relay_that_falsely_asks_to_be_spared_only_delays_itself() {
         write_at(&mut net, 150);
         net.run_for(Duration::from_millis(30));
         let name = format!("node-{liar}");
-        for host in (0..hosts).filter(|host| *host != liar) {
-            net.node_mut(host).members.get_mut(name.as_str()).unwrap().contact.keeps_up = false;
-        }
+        claim(&mut net, liar, false);
 
         net.sent.clear();
         net.write(0, "probe", Some(&name));
         net.run_for(Duration::from_millis(20));
 
         assert!(having(&net, "probe", &name) >= hosts - 1, "{name}");
-        for host in (0..hosts).filter(|host| *host != liar) {
-            net.node_mut(host).members.get_mut(name.as_str()).unwrap().contact.keeps_up = true;
-        }
+        claim(&mut net, liar, true);
     }
+}
+
+#[test]
+fn the_last_push_before_a_stop_spares_nobody() {
+    let mut net = settled(1, 8);
+    write_at(&mut net, 150);
+    net.run_for(Duration::from_millis(30));
+    (1..8).for_each(|host| claim(&mut net, host, false));
+
+    let now = net.now;
+    let node = net.node_mut(0);
+    node.set("last", "value", now).unwrap();
+    node.push_before_stop();
+
+    assert_eq!(std::iter::from_fn(|| node.poll_transmit()).count(), 7);
 }
