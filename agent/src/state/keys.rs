@@ -175,22 +175,25 @@ impl StoredKeys {
         apply()?;
         self.record_configured(changes);
 
-        let names = changes.iter().flat_map(|(key, _)| [value_file(key), deletion_file(key)]);
+        self.outcome(self.remove(reservation), "a restart may undo this change").map(drop)
+    }
+
+    /// Removes all that is stored about the reserved keys. This works on a full disk too.
+    fn remove(&self, reservation: Reservation<'_>) -> io::Result<()> {
+        let names = reservation.keys.iter().flat_map(|key| [value_file(key), deletion_file(key)]);
         let stored = names.filter(|name| self.index().files.contains(name));
         let files: Files = stored.map(|name| (name, None)).collect();
         if files.is_empty() {
             return Ok(());
         }
 
-        let removed = self.folder().and_then(|folder| {
-            // A full disk has no room for a journal. If a crash then leaves some of the files
-            // behind, `load` drops them, because they name the previous configured value.
-            let removed = stage(&folder, files.iter())
-                .and_then(|staged| folder.commit(staged))
-                .or_else(|_| files.iter().try_for_each(|(name, _)| folder.unlink(name)));
-            self.finish(&folder, reservation, &files, removed)
-        });
-        self.outcome(removed, "a restart may undo this change").map(drop)
+        // A full disk has no room for a journal. If a crash then leaves some of the files behind,
+        // `load` drops those that name a previous configured value.
+        let folder = self.folder()?;
+        let removed = stage(&folder, files.iter())
+            .and_then(|staged| folder.commit(staged))
+            .or_else(|_| files.iter().try_for_each(|(name, _)| folder.unlink(name)));
+        self.finish(&folder, reservation, &files, removed)
     }
 
     fn record_configured(&self, changes: &[Change<'_>]) {
