@@ -325,7 +325,12 @@ impl KeyStore for StoredKeys {
                 let unchanged =
                     if changes.len() == 1 { "the key is unchanged" } else { "no key is changed" };
                 let not_stored = self.outcome(Err(error), unchanged)?;
-                apply();
+                let is_applied = apply();
+                if is_applied {
+                    // A restart would otherwise publish the previous value. If this fails too, the
+                    // caller already has the reason.
+                    let _ = self.remove(reservation);
+                }
                 return Ok(not_stored);
             }
         };

@@ -147,7 +147,7 @@ fn without_a_usable_home_a_change_applies_and_warns_until_it_can_be_stored() {
 #[test]
 fn on_a_full_disk_the_stored_keys_return_and_a_change_applies_and_warns() {
     let [home, folder] = [(); 2].map(|()| crate::short_folder());
-    assert_stored(&start(home.path(), &[]).run(&["set", "drain", "yes"]));
+    assert_stored(&start(home.path(), &[]).run(&["set", "drain=yes", "role=web"]));
     let inner = command(folder.path(), "a");
     let mut limited = Command::new("/bin/sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$@\"", "sh"]).env_clear();
@@ -156,7 +156,13 @@ fn on_a_full_disk_the_stored_keys_return_and_a_change_applies_and_warns() {
 
     assert_not_stored(&agent.run(&["set", "zone", "a"]), "too large");
 
-    assert_eq!(agent.keys_of("a"), json!({"drain": "yes", "zone": "a"}));
+    assert_eq!(agent.keys_of("a"), json!({"drain": "yes", "role": "web", "zone": "a"}));
+
+    assert_not_stored(&agent.run(&["set", "drain", "no"]), "too large");
+    drop(agent);
+
+    let restored = start(home.path(), &[]).keys_of("a");
+    assert_eq!(restored, json!({"role": "web"}), "an overwritten value must not return");
 }
 
 #[test]
