@@ -105,7 +105,7 @@ def on_long_links(value_bytes: int, length: int = 20, loss: float = 0) -> Load:
     )
 
 
-RATES = [on_loopback(25, 25), on_loopback(25, 125), on_loopback(10, 400)]
+RATES = [on_loopback(25, 25), on_loopback(25, 200), on_loopback(25, 400)]
 HUNDRED = Load(100, 2, start_after=15, warm_up=4, length=10)
 HUNDRED_APART = Load(100, 2, start_after=21, warm_up=3, length=8, value_bytes=100, round_trip_ms=50)
 SIZES = [on_long_links(size) for size in (100, 30_000, 100_000)]

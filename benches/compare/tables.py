@@ -106,7 +106,8 @@ def summary(data: Data) -> Rows:
     return [
         ["on loopback", "this library, QUIC", "Quickwit's 0.13.0"],
         of_writes("latency, 25 nodes at 25 writes/s in total (ms)", RATES[0], WARM),
-        of_writes("latency at 125 writes/s (ms)", RATES[1], WARM),
+        of_writes("latency at 200 writes/s (ms)", RATES[1], WARM),
+        of_writes("latency at 400 writes/s, where nodes batch (ms)", RATES[2], WARM),
         of_idle("idle traffic per node, 100 nodes (bytes/s)", IDLE_TRAFFIC),
         of_idle("time to detect a crashed process on Linux (s)", CRASH),
     ]
