@@ -235,7 +235,7 @@ impl Load {
 
     /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        // Its peers then push nothing to this node, so it has to fetch the changes itself.
+        // A spared node receives no pushes, so it has to fetch the changes in exchanges.
         let is_spared = self.is_high() && !self.keeps_up(config, condition.lag);
         let own_wait = if condition.is_overloaded || self.exceeds_lowered_limit() || is_spared {
             Some(Wait::SlowHost)

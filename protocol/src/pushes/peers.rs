@@ -30,12 +30,14 @@ impl Peers {
         self.are_many(self.behind)
     }
 
-    /// Returns whether so many are slow that the cause is likely this node's link, or its site's.
+    /// Returns whether many members are slow. The likely cause is then a saturated link at this node,
+    /// or between its site and the others.
     pub(super) fn are_many_slow(self) -> bool {
         self.are_many(self.slow)
     }
 
-    /// One member is never enough, so it cannot slow down the others.
+    /// Returns whether `count` members are too many to spare. A single member never is, so it cannot
+    /// make the others batch.
     fn are_many(self, count: usize) -> bool {
         count >= QUEUED_PEERS && count * SPARED_ONE_IN > self.all
     }
