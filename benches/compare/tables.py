@@ -108,6 +108,11 @@ def summary(data: Data) -> Rows:
         of_writes("latency, 25 nodes at 25 writes/s in total (ms)", RATES[0], WARM),
         of_writes("latency at 200 writes/s (ms)", RATES[1], WARM),
         of_writes("latency at 400 writes/s, where nodes batch (ms)", RATES[2], WARM),
+        [
+            "latency at 400 writes/s, with the fast network preset (ms)",
+            middle(of_load(data, RATES[2], "fast", WARM)),
+            "",
+        ],
         of_idle("idle traffic per node, 100 nodes (bytes/s)", IDLE_TRAFFIC),
         of_idle("time to detect a crashed process on Linux (s)", CRASH),
     ]
