@@ -1,5 +1,8 @@
 //! Programs that commands run for the user.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -8,6 +11,7 @@ use std::process::{Command, ExitStatus};
 use nix::sys::signal::{SIGCHLD, SigSet};
 use rustix::process::{Pid, WaitOptions, wait};
 use tokio::signal::unix::{self, SignalKind};
+use tokio::sync::oneshot;
 
 use crate::config::SECRET_VARIABLE;
 
@@ -46,5 +50,34 @@ impl Exits {
             }
             self.0.recv().await;
         }
+    }
+}
+
+/// Passes on the exit statuses that are awaited, and discards all others.
+#[derive(Default)]
+pub(super) struct Reaper {
+    awaited: RefCell<HashMap<Pid, oneshot::Sender<ExitStatus>>>,
+}
+
+impl Reaper {
+    /// Reaps all children.
+    ///
+    /// Poll it in the task that starts them. From another thread, it could reap one that has failed
+    /// to start, for which the standard library waits itself.
+    pub(super) async fn run(&self, exits: &mut Exits) -> Infallible {
+        loop {
+            let (pid, status) = exits.next().await;
+            if let Some(sender) = self.awaited.borrow_mut().remove(&pid) {
+                // The receiver may have timed out.
+                let _ = sender.send(status);
+            }
+        }
+    }
+
+    /// Returns the future exit status of a child that has just started.
+    pub(super) fn exit_of(&self, child: Pid) -> oneshot::Receiver<ExitStatus> {
+        let (sender, receiver) = oneshot::channel();
+        self.awaited.borrow_mut().insert(child, sender);
+        receiver
     }
 }

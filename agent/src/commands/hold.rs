@@ -1,8 +1,11 @@
 //! `chitchat hold`: a key that ends with its service.
 
+mod check;
+mod endpoint;
 mod lease;
 mod orphans;
 mod signals;
+mod state;
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -13,10 +16,11 @@ use std::time::Duration;
 use clap::Args;
 use rustix::process::{Pid, Signal};
 
+use self::check::CheckArgs;
 use self::lease::HeldKey;
 use self::orphans::Orphans;
 use self::signals::Forwarder;
-use super::child::{self, Exits};
+use super::child::{self, Exits, Reaper};
 use crate::client::Target;
 use crate::config::parse::duration;
 use crate::exit::Failure;
@@ -28,14 +32,15 @@ const MIN_TTL: Duration = Duration::from_secs(1);
 /// Run a command, and keep a key set for as long as it runs.
 ///
 /// The key is renewed while the command runs, even across agent restarts, and is deleted when the
-/// command exits. If `hold` itself is killed, the key expires.
+/// command exits, or before TERM or INT is forwarded. With a check, the key is set only while that
+/// passes. If `hold` itself is killed, the key expires.
 ///
 /// `hold` forwards signals to the command. On Linux, a signal that stops the command also reaches
 /// the processes that outlive it. `hold` exits with the command's exit code, with 127 if the command
 /// does not exist, or with 126 if it cannot start.
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  chitchat hold service/web 10.0.0.7:8080 -- ./server --port 8080"
+    after_help = "Example:\n  chitchat hold service/web 10.0.0.7:8080 --check http://10.0.0.7:8080/health -- ./server"
 )]
 pub(crate) struct HoldArgs {
     /// The key to set
@@ -57,6 +62,8 @@ pub(crate) struct HoldArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     drain: Option<Duration>,
     #[command(flatten)]
+    check: CheckArgs,
+    #[command(flatten)]
     target: Target,
 }
 
@@ -74,9 +81,9 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
         return Err(Failure::usage("the command is missing; pass it after --"));
     };
 
-    let mut key = HeldKey::set(args).await?;
+    let key = HeldKey::new(args).await?;
 
-    let ended = run(child::command(program, arguments), &mut key, args.drain).await;
+    let ended = run(child::command(program, arguments), &key, args).await;
     key.release().await;
 
     // Use the same exit codes as a shell.
@@ -90,19 +97,15 @@ pub(crate) async fn hold(args: &HoldArgs) -> Result<(), Failure> {
     }
 }
 
-/// Runs the command until it exits, and forwards signals to it. If one of them has stopped it, this
-/// also deletes the key and stops the remaining processes.
-async fn run(
-    mut command: Command,
-    key: &mut HeldKey<'_>,
-    drain: Option<Duration>,
-) -> io::Result<ExitStatus> {
+/// Runs the command and its check until it exits, and forwards signals to it. If one of them has
+/// stopped it, this also stops the remaining processes.
+async fn run(mut command: Command, key: &HeldKey<'_>, args: &HoldArgs) -> io::Result<ExitStatus> {
     let signals =
         [Signal::TERM, Signal::INT, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::WINCH];
     let mut signals = Signals::new(&signals)?;
     platform::take_over_stop_signals();
 
-    let mut exits = Exits::new()?;
+    let (mut exits, reaper) = (Exits::new()?, Reaper::default());
     let orphans = Orphans::adopt();
     let pid = Pid::from_child(&command.spawn()?);
     // Only now, so that a command under `nohup` inherits that it is ignored.
@@ -111,23 +114,15 @@ async fn run(
     let mut forwarder = Forwarder::new(&mut signals, pid);
     let status = tokio::select! {
         biased;
-        status = exit_status(pid, &mut exits) => status,
-        never = forwarder.run(key, drain) => match never {},
+        never = reaper.run(&mut exits) => match never {},
+        status = reaper.exit_of(pid) => status.map_err(io::Error::other)?,
+        never = forwarder.run(key, args.drain) => match never {},
+        never = args.check.run(key, &reaper) => match never {},
     };
+    key.withdraw().await;
 
     if let Some(signal) = forwarder.cause_of(status).await {
-        key.release().await;
         orphans.stop(signal, &mut signals, &mut exits).await;
     }
     Ok(status)
-}
-
-/// Waits for the command, and reaps other children in the meantime.
-async fn exit_status(command: Pid, exits: &mut Exits) -> ExitStatus {
-    loop {
-        let (pid, status) = exits.next().await;
-        if pid == command {
-            return status;
-        }
-    }
 }

@@ -36,7 +36,7 @@ fn start_with_new_value(agent: &Agent, ttl: &str) -> Running {
     hold
 }
 
-fn until_held(agent: &Agent, node: &str, is_held: bool) {
+pub(crate) fn until_held(agent: &Agent, node: &str, is_held: bool) {
     agent.until(&["members", node, "--json"], |node| (node["keys"]["web"] == "up") == is_held);
 }
 
@@ -97,18 +97,45 @@ fn start_with_drain(agent: &Agent, time: &str, traps: &str) -> Running {
 }
 
 #[test]
-fn only_a_drain_deletes_the_key_before_the_command_gets_the_signal() {
+fn a_drain_deletes_the_key_before_the_command_gets_the_signal() {
     let agent = Agent::start("a", &[]);
     let mut draining = start_with_drain(&agent, "0s", r#"trap '"$0" get web; exit $?' TERM"#);
     draining.signal("TERM");
     assert_eq!(draining.wait(), Some(4), "no such key");
+}
 
+#[test]
+fn term_and_int_delete_the_key_of_a_command_that_keeps_running() {
+    let agent = Agent::start("a", &[]);
+    let script = r#"exec perl -e '$| = 1; $SIG{$_} = sub { print "$_[0]\n" } for qw(TERM INT QUIT);
+        print "started\n"; sleep 1 while 1'"#;
+    for signal in ["TERM", "INT"] {
+        let mut hold = Running::start(&mut hold(&agent, "1h", script));
+        hold.line();
+        hold.signal("QUIT");
+        hold.line();
+        assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+
+        hold.signal(signal);
+
+        assert_eq!(hold.line().trim(), signal);
+        until_held(&agent, "a", false);
+    }
+}
+
+#[test]
+fn a_signal_does_not_wait_for_an_agent_that_hangs() {
+    let agent = Agent::start("a", &[]);
     let script = "trap 'echo term' TERM; echo started; while kill -0 $PPID; do sleep 0.05; done";
-    let mut lease = Running::start(&mut hold(&agent, "1h", script));
-    lease.line();
-    lease.signal("TERM");
-    lease.line();
-    assert_eq!(agent.keys_of("a"), json!({"web": "up"}));
+    let mut hold = Running::start(&mut hold(&agent, "1h", script));
+    hold.line();
+    agent.process.signal("STOP");
+
+    hold.signal("TERM");
+    assert_eq!(hold.line(), "term\n");
+
+    agent.process.signal("CONT");
+    until_held(&agent, "a", false);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod background;
 mod batches;
 mod broadcast;
 mod cert;
+mod checks;
 mod commands;
 mod condition;
 mod config;

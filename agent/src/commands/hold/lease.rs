@@ -5,11 +5,11 @@ use std::time::Duration;
 use chitchat_admin::__internal::{HELD_FOR, HOLDER};
 use chitchat_admin::api::{Node, WriteResult};
 use hyper::Method;
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::HoldArgs;
+use super::state::{Event, State, Wanted};
 use crate::client::{Client, SocketId, encoded};
 use crate::commands::keys::{key_path, warn_if_held_back};
 use crate::exit::Failure;
@@ -21,91 +21,85 @@ const RENEWALS_PER_TTL: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between checks whether the key needs a write before its next renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a signal waits for the deletion of the key.
+const MAX_SIGNAL_DELAY: Duration = Duration::from_millis(100);
 /// How long the exit waits for an agent that hangs. The key expires anyway.
 const MAX_CLEAN_UP: Duration = Duration::from_secs(5);
 
-/// Controls the task that renews and finally deletes the key.
+/// Controls the task that makes the key follow the state.
 pub(super) struct HeldKey<'a> {
     pub(super) name: &'a str,
-    lease: Lease,
-    stop: Option<oneshot::Sender<()>>,
-    renewals: Option<JoinHandle<Result<(), Failure>>>,
+    state: watch::Sender<State>,
+    /// Whether the key was set, and no deletion has succeeded or failed since.
+    awaits_deletion: watch::Sender<bool>,
 }
 
 impl HeldKey<'_> {
-    pub(super) async fn set(args: &HoldArgs) -> Result<HeldKey<'_>, Failure> {
-        let holder = getrandom::u64().map_err(Failure::failed)?;
-        let mut lease = Lease {
-            client: Client::new(&args.target).with_header(HOLDER, holder),
-            holder,
-            held_since: Instant::now(),
-            key: args.key.clone(),
-            set_path: key_path(&args.key, Some(args.ttl))?,
-            delete_path: key_path(&args.key, None)?,
-            value: args.value.clone(),
-            interval: args.ttl / RENEWALS_PER_TTL,
-            is_restored: false,
-            is_sent: false,
-            is_superseded: false,
-            socket: None,
-        };
+    /// Sets the key, unless it has to wait for a check. Fails if the agent does not accept it.
+    pub(super) async fn new(args: &HoldArgs) -> Result<HeldKey<'_>, Failure> {
+        let state = State::new(args.check.is_given());
+        let mut lease = Lease::new(args)?;
 
-        // Set the key first, so that the command does not start if it is rejected.
-        let written = lease.set().await?;
-        warn_if_held_back(&lease.client, written.held_back).await;
+        if state.wanted() == Wanted::Deleted {
+            lease.delete().await?;
+        } else {
+            let written = lease.set().await?;
+            warn_if_held_back(&lease.client, written.held_back).await;
+        }
 
-        let mut key = HeldKey { name: &args.key, lease, stop: None, renewals: None };
-        key.start_renewals();
-        Ok(key)
+        let (state, states) = watch::channel(state);
+        let awaits_deletion = lease.awaits_deletion.clone();
+        tokio::spawn(lease.follow(states));
+        Ok(HeldKey { name: &args.key, state, awaits_deletion })
     }
 
-    fn start_renewals(&mut self) {
-        let (stop, stopped) = oneshot::channel();
-        self.stop = Some(stop);
-        self.renewals = Some(tokio::spawn(self.lease.clone().keep(stopped)));
+    pub(super) fn state(&self) -> State {
+        *self.state.borrow()
     }
 
-    /// Sets the key again after a drain.
-    pub(super) fn restore(&mut self) {
-        self.lease = self.lease.restored();
-        self.start_renewals();
+    pub(super) fn apply(&self, event: Event) {
+        self.state.send_modify(|state| *state = state.after(event));
     }
 
-    /// Deletes the key, unless an earlier call has. Cancel-safe.
-    pub(super) async fn release(&mut self) {
-        drop(self.stop.take());
-        let Some(renewals) = &mut self.renewals else { return };
-        let deleted = timeout(MAX_CLEAN_UP, renewals).await;
-        self.renewals = None;
+    /// Deletes the key, but waits only briefly for that. Cancel-safe.
+    pub(super) async fn withdraw(&self) {
+        self.delete_within(MAX_SIGNAL_DELAY).await;
+    }
 
-        if !matches!(deleted, Ok(Ok(Ok(())))) {
-            output::notice(&format!(
-                "warning: cannot delete the key {:?}; it will expire after its time to live",
-                self.name
-            ));
+    /// Deletes the key, and warns if the agent hangs. Cancel-safe.
+    pub(super) async fn release(&self) {
+        if !self.delete_within(MAX_CLEAN_UP).await {
+            give_up_deletion(&self.awaits_deletion, self.name);
         }
     }
 
-    pub(super) async fn drain(&mut self, time: Duration) {
-        self.release().await;
-        sleep(time).await;
+    /// Returns whether the attempt has finished.
+    async fn delete_within(&self, limit: Duration) -> bool {
+        self.apply(Event::Stopping);
+        let mut awaits_deletion = self.awaits_deletion.subscribe();
+        timeout(limit, awaits_deletion.wait_for(|awaits| !awaits)).await.is_ok()
     }
 }
 
-#[derive(Clone)]
+fn give_up_deletion(awaits_deletion: &watch::Sender<bool>, key: &str) {
+    if awaits_deletion.send_replace(false) {
+        output::notice(&format!(
+            "warning: cannot delete the key {key:?}; it will expire after its time to live"
+        ));
+    }
+}
+
 struct Lease {
     client: Client,
-    holder: u64,
     held_since: Instant,
     key: String,
     set_path: String,
     delete_path: String,
     value: String,
     interval: Duration,
-    /// Whether it follows a drain. The command may only be slow to stop, so the lease yields to
-    /// any other value, such as that of the command's replacement.
-    is_restored: bool,
-    is_sent: bool,
+    awaits_deletion: watch::Sender<bool>,
+    /// Whether it leaves any other value alone.
+    is_yielding: bool,
     /// Whether the key has the value of a newer holder.
     is_superseded: bool,
     /// The agent's socket just before the last request.
@@ -113,16 +107,52 @@ struct Lease {
 }
 
 impl Lease {
-    /// A lease that no agent has received yet, so [`keep`](Self::keep) writes it immediately. It has
-    /// another holder, so that a late deletion of this one does not affect it.
-    fn restored(&self) -> Lease {
-        let holder = self.holder.wrapping_add(1);
-        let client = self.client.clone().with_header(HOLDER, holder);
-        Lease { client, holder, is_restored: true, is_sent: false, ..self.clone() }
+    fn new(args: &HoldArgs) -> Result<Lease, Failure> {
+        let holder = getrandom::u64().map_err(Failure::failed)?;
+        Ok(Lease {
+            client: Client::new(&args.target).with_header(HOLDER, holder),
+            held_since: Instant::now(),
+            key: args.key.clone(),
+            set_path: key_path(&args.key, Some(args.ttl))?,
+            delete_path: key_path(&args.key, None)?,
+            value: args.value.clone(),
+            interval: args.ttl / RENEWALS_PER_TTL,
+            awaits_deletion: watch::Sender::new(false),
+            is_yielding: false,
+            is_superseded: false,
+            socket: None,
+        })
+    }
+
+    /// Sends one request at a time, and never cancels one, so that none overtakes another.
+    async fn follow(mut self, mut states: watch::Receiver<State>) {
+        while states.has_changed().is_ok() {
+            let wanted = states.borrow_and_update().wanted();
+            if wanted != Wanted::Deleted {
+                self.is_yielding = wanted == Wanted::SetUnlessTaken;
+                self.keep(&mut states, wanted).await;
+            } else if *self.awaits_deletion.borrow() {
+                if self.delete().await.is_err() {
+                    give_up_deletion(&self.awaits_deletion, &self.key);
+                }
+            } else {
+                let _ = states.changed().await;
+            }
+        }
+    }
+
+    async fn delete(&mut self) -> Result<(), Failure> {
+        if !self.must_yield().await? {
+            let _: WriteResult =
+                self.client.request(Method::DELETE, &self.delete_path, String::new()).await?;
+        }
+        self.awaits_deletion.send_replace(false);
+        self.is_superseded = false;
+        Ok(())
     }
 
     async fn set(&mut self) -> Result<WriteResult, Failure> {
-        self.is_sent = true;
+        self.awaits_deletion.send_replace(true);
         self.socket = self.client.socket_id();
 
         let held_for = self.held_since.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
@@ -149,7 +179,7 @@ impl Lease {
 
     /// Whether the key has a value that this lease must neither replace nor delete.
     async fn must_yield(&self) -> Result<bool, Failure> {
-        if !self.is_restored {
+        if !self.is_yielding {
             return Ok(false);
         }
 
@@ -161,6 +191,7 @@ impl Lease {
     /// Returns `None` if the lease yields to another value.
     async fn renew(&mut self) -> Result<Option<WriteResult>, Failure> {
         self.socket = self.client.socket_id();
+        self.awaits_deletion.send_replace(true);
         if self.must_yield().await? { Ok(None) } else { self.set().await.map(Some) }
     }
 
@@ -174,16 +205,17 @@ impl Lease {
         }
     }
 
-    /// Renews the key until it is told to stop, and deletes it then. A renewal is never cancelled,
-    /// or it could overtake the deletion.
-    async fn keep(mut self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
+    /// Renews the key for as long as it is `wanted`.
+    async fn keep(&mut self, states: &mut watch::Receiver<State>, wanted: Wanted) {
         let (mut is_failing, mut held_back) = (false, None);
-        let mut pause = if self.is_sent { self.interval } else { Duration::ZERO };
+        let is_set = *self.awaits_deletion.borrow();
+        let mut pause = if is_set { self.interval } else { Duration::ZERO };
         loop {
             tokio::select! {
+                biased;
+                _ = states.wait_for(|state| state.wanted() != wanted) => return,
                 () = sleep(pause) => {}
                 () = self.agent_changed() => {}
-                _ = &mut stopped => break,
             }
 
             let renewed = self.renew().await;
@@ -205,11 +237,5 @@ impl Lease {
                 warn_if_held_back(&self.client, held_back).await;
             }
         }
-
-        if !self.is_sent || self.must_yield().await? {
-            return Ok(());
-        }
-        let deleted = self.client.request(Method::DELETE, &self.delete_path, String::new());
-        deleted.await.map(|_: WriteResult| ())
     }
 }

@@ -11,9 +11,10 @@ use std::time::Duration;
 use chitchat_admin::__internal::format_duration;
 use nix::unistd::{self, getpgid, getpgrp};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::HeldKey;
+use super::lease::HeldKey;
+use super::state::{Event, Wanted};
 use crate::output;
 use crate::platform::{self, Received, Signals};
 
@@ -53,14 +54,13 @@ impl<'a> Forwarder<'a> {
     }
 
     /// Cancel this once the command is reaped, because its process id can then be reused.
-    pub(super) async fn run(
-        &mut self,
-        key: &mut HeldKey<'_>,
-        drain: Option<Duration>,
-    ) -> Infallible {
+    pub(super) async fn run(&mut self, key: &HeldKey<'_>, drain: Option<Duration>) -> Infallible {
         loop {
             let signal = self.next_stop_signal().await;
             let Some(time) = drain else {
+                if terminates(signal.signal) {
+                    key.withdraw().await;
+                }
                 self.forward(signal);
                 continue;
             };
@@ -70,16 +70,18 @@ impl<'a> Forwarder<'a> {
             self.drain(signal, key, time).await;
 
             self.until_survived(&listeners).await;
+            key.apply(Event::Survived);
+            let is_healthy = key.state().wanted() != Wanted::Deleted;
             output::notice_in_background(&format!(
-                "the command keeps running; setting {:?} again unless it has another value",
-                key.name
+                "the command keeps running; setting {:?} again{} unless it has another value",
+                key.name,
+                if is_healthy { "" } else { " once the check passes," }
             ));
-            key.restore();
         }
     }
 
     /// Deletes the key, and forwards `first` after `time`, unless another signal replaces it.
-    async fn drain(&mut self, first: Received, key: &mut HeldKey<'_>, time: Duration) {
+    async fn drain(&mut self, first: Received, key: &HeldKey<'_>, time: Duration) {
         output::notice_in_background(&format!(
             "draining: deleting {:?}, and forwarding {} in {}",
             key.name,
@@ -88,7 +90,10 @@ impl<'a> Forwarder<'a> {
         ));
 
         let mut is_replaced = false;
-        let mut drained = pin!(key.drain(time));
+        let mut drained = pin!(async {
+            key.release().await;
+            sleep(time).await;
+        });
         loop {
             tokio::select! {
                 // Start the deletion before a second signal is forwarded.
