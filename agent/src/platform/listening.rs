@@ -44,7 +44,7 @@ pub(crate) fn descendant_listeners() -> HashSet<String> {
     let mut targets = HashSet::new();
     let mut networks = HashSet::new();
     let mut listeners = Vec::new();
-    for directory in Processes::read().descendants(&current).map(Process::directory) {
+    for directory in Processes::descendants(&current).iter().map(Process::directory) {
         let descriptors = fs::read_dir(directory.join("fd")).into_iter().flatten().flatten();
         targets.extend(descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()));
 

@@ -1,6 +1,7 @@
 //! The process tree, from Linux's `/proc`.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::fs;
 use std::iter::successors;
 use std::path::{Path, PathBuf};
@@ -11,8 +12,7 @@ use rustix::process::Pid;
 pub(crate) fn children() -> Vec<Pid> {
     let Some(current) = Process::current() else { return Vec::new() };
 
-    let children = Processes::read().0.into_values().filter(|it| it.parent == current.id);
-    children.filter_map(|child| Pid::from_raw(child.id_seen_by(&current)?)).collect()
+    current.children().filter_map(|child| child.id_seen_by(&current)).collect()
 }
 
 pub(super) struct Process {
@@ -41,14 +41,24 @@ impl Process {
         })
     }
 
+    /// The kernel lists them by the thread that is their parent.
+    fn children(&self) -> impl Iterator<Item = Process> + use<> {
+        let threads = fs::read_dir(self.directory().join("task")).into_iter().flatten().flatten();
+        let lists = threads.flat_map(|thread| fs::read_to_string(thread.path().join("children")));
+        lists.flat_map(|list| {
+            let read = |id| Process::read(&Path::new("/proc").join(id));
+            list.split_whitespace().filter_map(read).collect::<Vec<_>>()
+        })
+    }
+
     /// The id in its own PID namespace.
     pub(super) fn inner_id(&self) -> Option<i32> {
         self.nested_ids.last().copied()
     }
 
     /// The id in the PID namespace of an ancestor.
-    fn id_seen_by(&self, ancestor: &Process) -> Option<i32> {
-        self.nested_ids.get(ancestor.depth().checked_sub(1)?).copied()
+    pub(super) fn id_seen_by(&self, ancestor: &Process) -> Option<Pid> {
+        Pid::from_raw(*self.nested_ids.get(ancestor.depth().checked_sub(1)?)?)
     }
 
     fn depth(&self) -> usize {
@@ -60,19 +70,31 @@ impl Process {
     }
 }
 
-/// A snapshot of the visible processes.
+/// A snapshot of processes.
 pub(super) struct Processes(HashMap<i32, Process>);
 
 impl Processes {
+    /// All that are visible.
     pub(super) fn read() -> Processes {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let processes = entries.filter_map(|entry| Process::read(&entry.path()));
         Processes(processes.map(|process| (process.id, process)).collect())
     }
 
-    pub(super) fn descendants(&self, of: &Process) -> impl Iterator<Item = &Process> {
-        let id = of.id;
-        self.0.values().filter(move |process| self.lineage(process).any(|link| link.parent == id))
+    /// Reads no other process, because a host may have thousands.
+    pub(super) fn descendants(of: &Process) -> Processes {
+        let mut found = HashMap::new();
+        let mut unvisited: Vec<Process> = of.children().collect();
+        while let Some(process) = unvisited.pop() {
+            if let Entry::Vacant(entry) = found.entry(process.id) {
+                unvisited.extend(entry.insert(process).children());
+            }
+        }
+        Processes(found)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Process> {
+        self.0.values()
     }
 
     /// The processes in the same PID namespace. An outer `/proc` adds those of its siblings.
