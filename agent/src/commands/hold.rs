@@ -121,8 +121,8 @@ async fn run(mut command: Command, key: &HeldKey<'_>, args: &HoldArgs) -> io::Re
     };
     key.withdraw().await;
 
-    if let Some(signal) = forwarder.cause_of(status).await {
-        orphans.stop(signal, &mut signals, &mut exits).await;
+    if let Some(cause) = forwarder.cause_of(status).await {
+        orphans.stop(cause, &mut signals, &mut exits).await;
     }
     Ok(status)
 }

@@ -25,7 +25,7 @@ pub(crate) use container::{has_visitor, is_visiting};
 #[cfg(unix)]
 pub(crate) use first_process::take_over_stop_signals;
 #[cfg(unix)]
-pub(crate) use listening::descendant_listeners;
+pub(crate) use listening::Listeners;
 #[cfg(unix)]
 pub(crate) use processes::children;
 #[cfg(unix)]

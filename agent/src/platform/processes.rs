@@ -113,7 +113,7 @@ impl Processes {
     }
 
     /// The process, followed by its ancestors.
-    fn lineage<'a>(&'a self, process: &'a Process) -> impl Iterator<Item = &'a Process> {
+    pub(super) fn lineage<'a>(&'a self, process: &'a Process) -> impl Iterator<Item = &'a Process> {
         // Ids that were reused during the snapshot could form a cycle.
         successors(Some(process), |child| self.0.get(&child.parent)).take(self.0.len())
     }

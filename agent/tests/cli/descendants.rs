@@ -57,6 +57,31 @@ fn a_server_gets_the_signal_that_has_stopped_its_script_and_hold_waits_for_it() 
     }
 }
 
+/// The other orphan shows when the grace period is over.
+#[test]
+fn a_server_that_its_script_has_stopped_gets_no_second_signal() {
+    const GRACEFUL: &str = r#"use Socket; $| = 1;
+        socket(PORT, AF_INET, SOCK_STREAM, 0);
+        bind(PORT, sockaddr_in(0, INADDR_LOOPBACK)) and listen(PORT, 1) or die;
+        $SIG{TERM} = sub { close PORT; print "closed\n" };
+        $SIG{USR1} = sub { print "done\n"; exit };
+        print "$$\n";
+        sleep 1 while 1"#;
+
+    let agent = Agent::start("a", &[]);
+    let script = r#"exec 3<&0; $START & trap 'kill $!' TERM; perl -e "$GRACEFUL" & wait"#;
+    let (mut hold, _first) = start_command(hold(&agent, "1h", script).env("GRACEFUL", GRACEFUL));
+    hold.line();
+
+    hold.signal("TERM");
+
+    assert_eq!([hold.line(), hold.line()], ["closed\n", "TERM\n"]);
+    hold.signal("USR1");
+    let rest = std::iter::repeat_with(|| hold.line()).find(|line| line != "USR1\n");
+    assert_eq!(rest.as_deref(), Some("done\n"));
+    assert_eq!(hold.wait(), Some(143));
+}
+
 #[test]
 fn a_server_that_survives_the_signal_gets_later_ones_and_then_sigterm() {
     let agent = Agent::start("a", &[]);

@@ -1,6 +1,5 @@
 //! Forwards signals to the command, and drains it before those that may stop it.
 
-use std::collections::HashSet;
 use std::convert::Infallible;
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;
@@ -16,10 +15,19 @@ use tokio::time::{sleep, timeout};
 use super::lease::HeldKey;
 use super::state::{Event, Wanted};
 use crate::output;
-use crate::platform::{self, Received, Signals};
+use crate::platform::{Listeners, Received, Signals};
 
 /// A process that still serves this long after a signal such as QUIT is assumed not to stop on it.
 pub(super) const SURVIVAL_TIME: Duration = Duration::from_secs(10);
+
+/// The signal that has stopped the command.
+pub(super) struct Cause {
+    pub(super) signal: Received,
+    /// Whether the command has died of it. Otherwise it may have passed the signal on.
+    pub(super) is_fatal: bool,
+    /// The listening sockets from before the signal.
+    pub(super) listeners: Listeners,
+}
 
 pub(super) struct Forwarder<'a> {
     signals: &'a mut Signals,
@@ -29,6 +37,8 @@ pub(super) struct Forwarder<'a> {
     is_terminating: bool,
     last_signal: Option<Received>,
     last_stop_signal: Option<Received>,
+    /// The listening sockets from before the command was asked to stop.
+    listeners: Listeners,
 }
 
 impl<'a> Forwarder<'a> {
@@ -39,37 +49,41 @@ impl<'a> Forwarder<'a> {
             is_terminating: false,
             last_signal: None,
             last_stop_signal: None,
+            listeners: Listeners::default(),
         }
     }
 
     /// The signal that has killed the command, or else the last one that has asked it to stop.
-    pub(super) async fn cause_of(mut self, exit: ExitStatus) -> Option<Received> {
+    pub(super) async fn cause_of(mut self, exit: ExitStatus) -> Option<Cause> {
         // A signal for the whole process group can end the command before it is read here.
         while let Ok(received) = timeout(Duration::ZERO, self.signals.next()).await {
             self.record(received);
         }
 
         let fatal = self.last_signal.filter(|last| exit.signal() == Some(last.signal.as_raw()));
-        fatal.or(self.last_stop_signal)
+        let signal = fatal.or(self.last_stop_signal)?;
+        Some(Cause { signal, is_fatal: fatal.is_some(), listeners: self.listeners })
     }
 
     /// Cancel this once the command is reaped, because its process id can then be reused.
     pub(super) async fn run(&mut self, key: &HeldKey<'_>, drain: Option<Duration>) -> Infallible {
         loop {
+            let was_terminating = self.is_terminating;
             let signal = self.next_stop_signal().await;
+            if self.is_terminating || drain.is_some() {
+                key.withdraw().await;
+            }
+            if !was_terminating {
+                self.listeners = Listeners::read();
+            }
+
             let Some(time) = drain else {
-                if terminates(signal.signal) {
-                    key.withdraw().await;
-                }
                 self.forward(signal);
                 continue;
             };
-
-            let listeners =
-                if self.is_terminating { HashSet::new() } else { platform::descendant_listeners() };
             self.drain(signal, key, time).await;
 
-            self.until_survived(&listeners).await;
+            self.until_survived().await;
             key.apply(Event::Survived);
             let is_healthy = key.state().wanted() != Wanted::Deleted;
             output::notice_in_background(&format!(
@@ -96,7 +110,6 @@ impl<'a> Forwarder<'a> {
         });
         loop {
             tokio::select! {
-                // Start the deletion before a second signal is forwarded.
                 biased;
                 () = &mut drained => break,
                 next = self.next_stop_signal() => {
@@ -112,7 +125,7 @@ impl<'a> Forwarder<'a> {
     }
 
     /// Forwards all signals, and returns only if the command turns out not to be stopping.
-    async fn until_survived(&mut self, listeners: &HashSet<String>) {
+    async fn until_survived(&mut self) {
         loop {
             while let Ok(signal) = timeout(SURVIVAL_TIME, self.next_stop_signal()).await {
                 self.forward(signal);
@@ -120,7 +133,7 @@ impl<'a> Forwarder<'a> {
 
             // A graceful stop lasts as long as the slowest request, but closes the ports first.
             let is_stopping =
-                self.is_terminating || !listeners.is_subset(&platform::descendant_listeners());
+                self.is_terminating || Listeners::read().has_any_closed(&self.listeners);
             if !is_stopping {
                 return;
             }
