@@ -2,6 +2,7 @@
 
 mod broadcast;
 mod child;
+mod follow;
 mod forget;
 mod hold;
 mod join;

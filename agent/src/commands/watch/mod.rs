@@ -1,35 +1,29 @@
 //! `chitchat watch`: prints changes or broadcasts as JSON, or runs a command for them.
 
 mod backlog;
-mod backoff;
 mod batches;
 mod events;
 mod handled;
-mod handler;
-mod reaper;
-mod terminal;
 mod topic;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use chitchat_admin::api::NodeCondition;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use self::backoff::Backoff;
 use self::batches::Batches;
 use self::events::Events;
-use self::handler::Handler;
-use self::reaper::Reaper;
-use crate::client::{Client, Lines, Target, encoded};
+use super::follow::{
+    Backoff, Handler, explain_wait, reconnect, report_misplaced_flags, until_stopped,
+};
+use crate::client::{Client, Target, encoded};
 use crate::config::parse::duration;
 use crate::exit::Failure;
-use crate::{output, platform};
+use crate::output;
 
-/// Time between attempts to reconnect, or to start the command.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const WAITING: &str = "waiting to catch up (skip with --no-wait)";
 
 /// Print the current state and then stream every change, as JSON lines.
 ///
@@ -84,58 +78,13 @@ pub(crate) struct WatchArgs {
 }
 
 pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
-    report_misplaced_flags(&args.exec);
+    report_misplaced_flags::<WatchArgs>("watch", &args.exec);
 
-    let reaper = Reaper::default();
-    let Some(handler) = Handler::new(args, &reaper) else {
-        return follow_until_stopped(args, None).await;
-    };
-
-    let reap = reaper.start().map_err(Failure::failed)?;
-    tokio::select! {
-        biased;
-        never = reap => match never {},
-        ended = follow_until_stopped(args, Some(handler)) => ended,
-    }
-}
-
-async fn follow_until_stopped(
-    args: &WatchArgs,
-    mut handler: Option<Handler<'_>>,
-) -> Result<(), Failure> {
-    let stop_signal = handler::stop_signal(handler.is_some());
-    let follow = async {
-        match &args.topic {
-            Some(topic) => topic::follow(args, topic, handler.as_mut()).await,
-            None => follow_keys(args, handler.as_mut()).await,
-        }
-    };
-    let ended = tokio::select! {
-        biased;
-        signal = stop_signal => Ok(signal),
-        followed = follow => followed.map(|never| match never {}),
-        Some(()) = platform::output_closed(), if args.exec.is_empty() => {
-            Err(Failure::output_closed())
-        }
-    };
-    if let Some(handler) = &mut handler {
-        handler.stop().await;
-    }
-    Err(handler::die_by(ended?))
-}
-
-/// Points out flags of `watch` among the command's arguments. The command may have such flags too.
-fn report_misplaced_flags(exec: &[String]) {
-    let Some((program, arguments)) = exec.split_first() else { return };
-    let watch = WatchArgs::augment_args(clap::Command::new("watch"));
-    for name in watch.get_arguments().filter_map(clap::Arg::get_long) {
-        let flag = format!("--{name}");
-        if arguments.iter().any(|argument| argument.split('=').next() == Some(&flag)) {
-            output::notice(&format!(
-                "{flag} is passed to {program:?}; if it is meant for `watch`, put it before --exec"
-            ));
-        }
-    }
+    until_stopped(&args.exec, args.exec_timeout, async |handler| match &args.topic {
+        Some(topic) => topic::follow(args, topic, handler).await,
+        None => follow_keys(args, handler).await,
+    })
+    .await
 }
 
 /// Why a stream of changes is no longer read.
@@ -175,7 +124,7 @@ async fn follow_keys(
         };
         let interruption = tokio::select! {
             interruption = follow => interruption?,
-            never = explain_wait(&client), if !args.no_wait => match never {},
+            never = explain_wait(&client, WAITING), if !args.no_wait => match never {},
         };
 
         // The stream is closed by now, so no changes accumulate during a pause.
@@ -191,39 +140,6 @@ async fn follow_keys(
             Ok(lines) => lines,
             Err(gone) => reconnect(&client, &path, &gone).await,
         };
-    }
-}
-
-async fn reconnect<'a>(client: &'a Client, path: &str, gone: &Failure) -> Lines<'a> {
-    output::notice(&format!("{gone}; waiting for it to return"));
-    let mut has_reported_refusal = false;
-    loop {
-        sleep(RETRY_INTERVAL).await;
-        match client.stream(path).await {
-            Ok(lines) => return lines,
-            Err(failure) if failure.is_unreachable() || has_reported_refusal => {}
-            Err(refusal) => {
-                output::notice(&format!("{refusal}; trying again"));
-                has_reported_refusal = true;
-            }
-        }
-    }
-}
-
-/// Says what keeps the node from sending its state, for as long as something does.
-async fn explain_wait(client: &Client) -> Infallible {
-    let mut explained = None;
-    loop {
-        sleep(RETRY_INTERVAL).await;
-        let condition = client.get::<NodeCondition>("/v1/condition").await.ok();
-        let Some(NodeCondition { caught_up: false, problems, .. }) = condition else {
-            return std::future::pending().await;
-        };
-        if let Some(problem) = problems.first()
-            && explained.replace(problem.kind) != Some(problem.kind)
-        {
-            output::notice(&format!("waiting to catch up (skip with --no-wait): {problem}"));
-        }
     }
 }
 

@@ -10,12 +10,12 @@ use chitchat::__internal::run_blocking;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::WatchArgs;
 use super::backlog::Backlog;
 use super::handled::Handled;
-use super::handler::Handler;
-use super::{RETRY_INTERVAL, WatchArgs, reconnect};
 use crate::client::Client;
 use crate::commands::broadcast::topic_path;
+use crate::commands::follow::{Handler, RETRY_INTERVAL, reconnect};
 use crate::exit::Failure;
 use crate::output;
 

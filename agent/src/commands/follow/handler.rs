@@ -1,7 +1,7 @@
-//! Runs the command of `watch --exec` as a supervisor would.
+//! Runs the command of `--exec` as a supervisor would.
 //!
 //! Each run is a process group. It lasts until the last process of the group has ended, so what a
-//! shell has started neither overlaps with the next run, nor outlives a timeout or `watch` itself.
+//! shell has started neither overlaps with the next run, nor outlives a timeout or this process.
 
 use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind};
@@ -17,9 +17,9 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use super::RETRY_INTERVAL;
 use super::reaper::Reaper;
 use super::terminal::Terminal;
-use super::{RETRY_INTERVAL, WatchArgs};
 use crate::commands::child;
 use crate::exit::Failure;
 use crate::output;
@@ -31,7 +31,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The command, and its current run.
-pub(super) struct Handler<'a> {
+pub(crate) struct Handler<'a> {
     program: &'a str,
     arguments: &'a [String],
     reaper: &'a Reaper,
@@ -53,9 +53,8 @@ struct Run {
 
 impl<'a> Handler<'a> {
     /// `None` without `--exec`.
-    pub(super) fn new(args: &'a WatchArgs, reaper: &'a Reaper) -> Option<Self> {
-        let (program, arguments) = args.exec.split_first()?;
-        let timeout = args.exec_timeout;
+    pub(super) fn new(exec: &'a [String], timeout: Duration, reaper: &'a Reaper) -> Option<Self> {
+        let (program, arguments) = exec.split_first()?;
         Some(Handler {
             program,
             arguments,
@@ -69,7 +68,7 @@ impl<'a> Handler<'a> {
 
     /// Runs the command once, and waits for as long as it cannot be started. Returns whether it has
     /// succeeded.
-    pub(super) async fn handle(&mut self, input: String) -> Result<bool, Failure> {
+    pub(crate) async fn handle(&mut self, input: String) -> Result<bool, Failure> {
         while !self.start()? {
             sleep(RETRY_INTERVAL).await;
         }
@@ -78,7 +77,7 @@ impl<'a> Handler<'a> {
 
     /// False if the caller should try again later, for example because the file is being replaced.
     /// Fails if the command has never run, and is probably misspelt.
-    pub(super) fn start(&mut self) -> Result<bool, Failure> {
+    pub(crate) fn start(&mut self) -> Result<bool, Failure> {
         let program = self.program;
         let mut command = child::command(program, self.arguments);
         match command.stdin(Stdio::piped()).process_group(0).spawn() {
@@ -109,7 +108,7 @@ impl<'a> Handler<'a> {
     }
 
     /// Names the input of the run that has started, for the notice if that run is cut short.
-    pub(super) fn name_input(&mut self, name: String) {
+    pub(crate) fn name_input(&mut self, name: String) {
         if let Some(run) = &mut self.run {
             run.input_name = Some(name);
         }
@@ -117,7 +116,7 @@ impl<'a> Handler<'a> {
 
     /// Passes the input to the run that has started, and waits for its end. Reports a failure, and
     /// returns whether the run has succeeded.
-    pub(super) async fn finish(&mut self, input: String) -> bool {
+    pub(crate) async fn finish(&mut self, input: String) -> bool {
         let Some(Run { stdin, exit, group, terminal, .. }) = &mut self.run else { return false };
         let terminal = terminal.as_ref();
         let program = self.program;
@@ -131,7 +130,7 @@ impl<'a> Handler<'a> {
             let exit = exit.await;
             match &exit {
                 Ok(status) if status.success() => {}
-                // The signal is about to end `watch`, which must not begin another run.
+                // The signal is about to end this process, which must not begin another run.
                 Ok(status) if terminal.is_some_and(|tty| tty.pass_on_interrupt(*status)) => {
                     pending().await
                 }
@@ -197,7 +196,7 @@ async fn wait_for_group(group: Pid) {
     }
 }
 
-/// Starts to catch the signals that would end `watch`, and returns a future of the first.
+/// Starts to catch the signals that would end this process, and returns a future of the first.
 pub(super) fn stop_signal(catches: bool) -> impl Future<Output = Signal> {
     let signals = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP].into_iter();
     let listen =

@@ -1,6 +1,6 @@
-//! Reaps the children of `watch --exec`, both during runs and between them.
+//! Reaps the processes of `--exec`, both during runs and between them.
 //!
-//! A daemon that a run has started becomes a child of `watch`. Until it is reaped, it still appears
+//! A daemon that a run has started becomes a child of this process. Until it is reaped, it still appears
 //! to be running after its exit, so an init script could neither restart nor replace it.
 
 use std::cell::Cell;

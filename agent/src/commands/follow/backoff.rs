@@ -1,4 +1,4 @@
-//! The pauses before `watch --exec` retries a command that has failed.
+//! The pauses before `--exec` retries a command that has failed.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Doubles the pause with each failure in a row.
 #[derive(Default)]
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     pause: Duration,
 }
 
 impl Backoff {
     /// Records the result of a run. After a failure, returns the time until the next one.
-    pub(super) fn record(&mut self, has_succeeded: bool) -> Option<Duration> {
+    pub(crate) fn record(&mut self, has_succeeded: bool) -> Option<Duration> {
         let pause = (!has_succeeded).then(|| (self.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE));
         self.pause = pause.unwrap_or_default();
         pause
