@@ -85,11 +85,6 @@ impl Failure {
         Self::new(self.code, format!("{} (the change may still take effect)", self.text))
     }
 
-    /// Whether the command line, or a request made from it, is invalid.
-    pub(crate) fn is_usage(&self) -> bool {
-        self.code == USAGE
-    }
-
     /// Whether no agent has answered.
     pub(crate) fn is_unreachable(&self) -> bool {
         self.code == UNREACHABLE

@@ -96,11 +96,7 @@ impl Client {
         }
 
         let separator = if path.contains('?') { '&' } else { '?' };
-        match self.get(&format!("{path}{separator}wait=false")).await {
-            // An agent of 0.1.15 rejects the parameter, and never waits.
-            Err(failure) if failure.is_usage() => self.get(path).await,
-            response => response,
-        }
+        self.get(&format!("{path}{separator}wait=false")).await
     }
 
     pub(crate) async fn request<T: DeserializeOwned>(
