@@ -18,7 +18,7 @@ use utoipa::openapi::{HeaderBuilder, Object, PathItem, RefOr, Type};
 
 use crate::api::{
     Broadcast, BroadcastSent, Contact, Error, Forgotten, KeyChanges, KeysChanged, Left, Node,
-    NodeCondition, Nodes, Seeds, Status, Targets, Transfer, WatchEvent, WriteResult,
+    NodeCondition, Nodes, Seeds, Status, Targets, Transfer, Values, WatchEvent, WriteResult,
 };
 
 #[derive(OpenApi)]
@@ -26,7 +26,7 @@ use crate::api::{
     info(title = "chitchat", description = "The members of a cluster, as one of them sees it."),
     paths(
         nodes, node, own, watch, stats, seeds, targets, metrics, live, ready, set, delete, forget,
-        join, leave, transfers, condition, change, broadcast, broadcasts
+        join, leave, transfers, condition, change, broadcast, broadcasts, values
     ),
     components(schemas(Status, StatusFilter, Condition, TimeToLive))
 )]
@@ -170,6 +170,27 @@ fn node() {}
     responses((status = 200, body = Node), (status = "4XX", body = Error))
 )]
 fn own() {}
+
+/// The keys of the live nodes as one list, once or whenever it changes.
+#[utoipa::path(
+    get,
+    path = "/v1/values",
+    params(
+        ("prefix" = Option<String>, Query, description = "Only keys with this prefix"),
+        ("where" = Option<Vec<Condition>>, Query, description = "Only nodes that meet all of these"),
+        ("watch" = Option<bool>, Query, description = "Whether to stream the list whenever it changes. Default: false"),
+    ),
+    responses(
+        (status = 200, content(
+            (Values = "application/json"),
+            (Values = "application/x-ndjson"),
+            (Values = "text/event-stream"),
+        )),
+        (status = "4XX", body = Error),
+        (status = 503, description = "The node has not caught up with its cluster, or has too many streams", body = Error),
+    )
+)]
+fn values() {}
 
 /// The current state, followed by every change, as lines of JSON.
 #[utoipa::path(
@@ -412,7 +433,7 @@ async fn every_route_of_openapi_json_exists() {
     let node = node.expect("the node starts");
     let app = crate::router(node.clone()).merge(crate::control_router(node));
     let paths = Document::openapi().paths.paths;
-    assert_eq!(paths.len(), 18);
+    assert_eq!(paths.len(), 19);
     for (path, PathItem { get, put, post, delete, .. }) in paths {
         let methods = [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete)];
         for (method, _) in methods.into_iter().filter(|(_, operation)| operation.is_some()) {

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `GET /v1/nodes` | [`Nodes`] | |
 //! | `GET /v1/nodes/{id}`, `GET /v1/self` | [`Node`] | |
+//! | `GET /v1/values` | [`Values`], once or for as long as the client reads | |
 //! | `GET /v1/watch` | [`WatchEvent`]s, for as long as the client reads | |
 //! | `GET /v1/broadcasts/{topic}` | [`Broadcast`]s, for as long as the client reads | |
 //! | `GET /v1/condition` | [`NodeCondition`] | |
@@ -40,6 +41,7 @@
 mod broadcast;
 mod condition;
 mod rfc3339;
+mod values;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,6 +51,7 @@ use serde::{Deserialize, Serialize};
 
 pub use broadcast::{Broadcast, BroadcastSent};
 pub use condition::{NodeCondition, Problem, ProblemKind};
+pub use values::{ValueEntry, Values};
 
 /// The key in which an agent announces the port of its metrics.
 pub const METRICS_PORT: &str = "metrics-port";

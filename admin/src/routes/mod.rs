@@ -13,6 +13,7 @@ mod probe;
 mod prometheus;
 mod query;
 mod transfers;
+mod values;
 mod view;
 mod watch;
 
@@ -55,6 +56,7 @@ pub(crate) fn read_only(checkup: &Arc<Checkup>, access: Access) -> Router {
         .route("/v1/nodes", get(nodes::all))
         .route("/v1/nodes/{node_id}", get(nodes::one))
         .route("/v1/self", get(nodes::own))
+        .route("/v1/values", get(values::values))
         .route("/v1/watch", get(watch::watch))
         .route("/v1/broadcasts/{*topic}", get(broadcasts::follow))
         .route("/v1/condition", get(probe::condition))

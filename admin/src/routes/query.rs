@@ -73,6 +73,16 @@ impl Parameters {
     }
 }
 
+/// Removes and returns the prefix, unless all of its keys are hidden.
+pub(crate) fn take_prefix(
+    parameters: &mut Parameters,
+    view: &View,
+) -> Result<Arc<str>, ErrorResponse> {
+    let prefix = parameters.take_one("prefix")?.unwrap_or_default();
+    view.access.require_prefix(&prefix, &view.node.snapshot())?;
+    Ok(prefix.into())
+}
+
 /// Selects the keys in the description of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyFilter {
@@ -86,9 +96,7 @@ impl KeyFilter {
         headers: &HeaderMap,
         view: &View,
     ) -> Result<Self, ErrorResponse> {
-        let prefix: Arc<str> = parameters.take_one("prefix")?.unwrap_or_default().into();
-        view.access.require_prefix(&prefix, &view.node.snapshot())?;
-
+        let prefix = take_prefix(parameters, view)?;
         Ok(Self { prefix, max_value_len: number(headers, MAX_VALUE_LEN).unwrap_or(usize::MAX) })
     }
 }
@@ -108,7 +116,14 @@ impl NodeFilter {
     ) -> Result<Self, ErrorResponse> {
         let statuses = parameters.take("status");
         let statuses = statuses.iter().map(|name| status(name)).collect::<Result<_, _>>()?;
+        Ok(Self { statuses, ..Self::take_conditions(parameters, access)? })
+    }
 
+    /// Takes only the parameter `where`.
+    pub(crate) fn take_conditions(
+        parameters: &mut Parameters,
+        access: &Access,
+    ) -> Result<Self, ErrorResponse> {
         let mut key_values = BTreeMap::new();
         let mut excluded = Vec::new();
         for condition in parameters.take("where") {
@@ -136,13 +151,29 @@ impl NodeFilter {
             let error = format!("too many conditions with !=; use at most {MAX_EXCLUDED}");
             return Err(ErrorResponse::bad_request(error));
         }
-        Ok(Self { statuses, key_values, excluded })
+        Ok(Self { statuses: BTreeSet::new(), key_values, excluded })
+    }
+
+    /// The keys that the conditions refer to.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        let excluded = self.excluded.iter().map(|(key, _)| key);
+        self.key_values.keys().chain(excluded).map(String::as_str)
+    }
+
+    /// Whether a node meets the conditions, or only fails them because a key has expired.
+    pub(crate) fn admits_despite_expiry(&self, state: &NodeState) -> bool {
+        let had = |key: &str, value: &str| state.__last_value(key).is_some_and(|it| **it == *value);
+        self.key_values.iter().all(|(key, value)| had(key, value)) && !self.excludes(state)
     }
 
     pub(crate) fn admits(&self, state: &NodeState) -> bool {
         (self.statuses.is_empty() || self.statuses.contains(&state.status().into()))
             && self.key_values.iter().all(|(key, value)| state.get(key) == Some(value))
-            && self.excluded.iter().all(|(key, value)| state.get(key) != Some(value))
+            && !self.excludes(state)
+    }
+
+    fn excludes(&self, state: &NodeState) -> bool {
+        self.excluded.iter().any(|(key, value)| state.get(key) == Some(value))
     }
 }
 

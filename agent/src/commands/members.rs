@@ -60,7 +60,7 @@ pub(crate) struct MembersArgs {
     target: Target,
 }
 
-fn key_value(text: &str) -> Result<String, &'static str> {
+pub(super) fn key_value(text: &str) -> Result<String, &'static str> {
     if text.contains('=') { Ok(text.to_owned()) } else { Err("write KEY=VALUE or KEY!=VALUE") }
 }
 

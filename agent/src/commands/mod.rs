@@ -10,6 +10,7 @@ mod keys;
 mod leave;
 mod members;
 mod ready;
+mod values;
 mod watch;
 
 use crate::client::encoded;
@@ -33,4 +34,5 @@ pub(crate) use keys::{DeleteArgs, GetArgs, SetArgs, delete, get, set};
 pub(crate) use leave::{LeaveArgs, leave};
 pub(crate) use members::{MembersArgs, members};
 pub(crate) use ready::{ReadyArgs, ready};
+pub(crate) use values::{ValuesArgs, values};
 pub(crate) use watch::{WatchArgs, watch};

@@ -38,6 +38,7 @@ const LONGEST_SOCKET_PATH: &str = "chitchat-demo-123456/untrusted/admin.4194304.
 pub(crate) enum Command {
     Agent(agent::Args),
     Members(commands::MembersArgs),
+    Values(commands::ValuesArgs),
     Get(commands::GetArgs),
     Set(commands::SetArgs),
     Delete(commands::DeleteArgs),
@@ -59,6 +60,7 @@ impl Command {
         match self {
             Self::Agent(args) => agent::run(args),
             Self::Members(args) => block_on(commands::members(args)),
+            Self::Values(args) => block_on(commands::values(args)),
             Self::Get(args) => block_on(commands::get(args)),
             Self::Set(args) => block_on(commands::set(args)),
             Self::Delete(args) => block_on(commands::delete(args)),

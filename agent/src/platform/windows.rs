@@ -21,6 +21,7 @@ const CREATE_NEW_PROCESS_GROUP: u32 = 0x200;
 pub(crate) enum Command {
     Agent(NeedsUnix),
     Members(NeedsUnix),
+    Values(NeedsUnix),
     Get(NeedsUnix),
     Set(NeedsUnix),
     Delete(NeedsUnix),

@@ -3,9 +3,10 @@
 use crate::process::{chitchat, run};
 
 const PORTABLE: [&str; 4] = ["demo", "secret", "completions", "help"];
-const FOR_UNIX: [&str; 14] = [
+const FOR_UNIX: [&str; 15] = [
     "agent",
     "members",
+    "values",
     "get",
     "set",
     "delete",

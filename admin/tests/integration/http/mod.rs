@@ -22,4 +22,5 @@ mod stored_peers;
 mod taken_address;
 mod targets;
 mod transfers;
+mod values;
 mod watch;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// A change ends a pause, but not before this time.
+pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Doubles the pause with each failure in a row.

@@ -12,15 +12,28 @@ use chitchat_admin::api::NodeCondition;
 use clap::Args;
 use tokio::time::sleep;
 
-pub(super) use self::backoff::Backoff;
+pub(super) use self::backoff::{Backoff, MIN_PAUSE};
 pub(super) use self::handler::Handler;
 use self::reaper::Reaper;
 use crate::client::{Client, Lines};
+use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::{output, platform};
 
 /// Time between attempts to reconnect, or to start the command.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Changes that follow a run within this time are collected, so that a burst causes few runs.
+pub(super) const RUN_SPACING: Duration = Duration::from_millis(100);
+
+/// Parses `--exec-timeout`.
+pub(super) fn exec_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = duration(text)?;
+    if timeout.is_zero() {
+        return Err("this would kill every run; use a longer time, such as 30s or 24h".into());
+    }
+    Ok(timeout)
+}
 
 /// Runs `follow` until it fails, or this process is told to stop. It gets a handler unless `exec`
 /// is empty.

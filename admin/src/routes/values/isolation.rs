@@ -1,0 +1,150 @@
+//! Decides whether the silence of the nodes in a list means that its reader is cut off.
+//!
+//! An *outage* begins when all other nodes in the list, and at least two, are silent. That must be
+//! detected before their keys expire, when it may still be a few late heartbeats. So an outage only
+//! counts as *isolation* once it has lasted longer, and is otherwise followed by a short recovery.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chitchat::{ChitchatHandle, Error, NodeId};
+use tokio::time::Instant;
+
+/// Gossip intervals without a heartbeat after which a node is silent. A key that lives for six, and
+/// is renewed every two, expires after four at the earliest.
+const SILENT_AFTER: u32 = 2;
+/// Gossip intervals of silence that mean isolation. A single node would be marked dead by then.
+const ISOLATED_AFTER: u32 = 5;
+/// How long an entry waits for its node's log, once the nodes can be heard.
+pub(super) const MAX_RECOVERY: Duration = Duration::from_secs(10);
+
+/// What the failure detector reports about another node.
+#[derive(Clone, Copy)]
+pub(super) enum Contact {
+    Heard,
+    /// Without a heartbeat for this many gossip intervals.
+    Silent(f64),
+    /// It has left, or its port is closed.
+    Stopped,
+    /// It has been forgotten, or its state is still arriving after a restart.
+    Unknown,
+}
+
+impl Contact {
+    pub(super) fn of(node: &ChitchatHandle, node_id: &str) -> Result<Contact, Error> {
+        let Some(health) = node.node_health(node_id)? else { return Ok(Contact::Unknown) };
+        if health.has_left || health.port_closed {
+            return Ok(Contact::Stopped);
+        }
+
+        let interval = node.gossip_interval().max(health.gossip_interval.unwrap_or_default());
+        let silence = health.silence.div_duration_f64(interval);
+        Ok(if silence > SILENT_AFTER.into() { Contact::Silent(silence) } else { Contact::Heard })
+    }
+}
+
+/// A time in which the entries of silent nodes are kept.
+pub(super) struct Outage {
+    /// The nodes that fell silent.
+    nodes: BTreeSet<NodeId>,
+    pub(super) is_isolation: bool,
+    /// When the first node was heard again.
+    heard_at: Option<Instant>,
+}
+
+impl Outage {
+    /// Returns an outage if all of these other nodes are silent.
+    pub(super) fn detect<'a>(
+        node: &ChitchatHandle,
+        others: impl Iterator<Item = &'a NodeId> + Clone,
+    ) -> Result<Option<Outage>, Error> {
+        let silence = shared_silence(node, others.clone())?;
+        let Some(silence) = silence.filter(|_| others.clone().nth(1).is_some()) else {
+            return Ok(None);
+        };
+
+        let is_isolation = silence > ISOLATED_AFTER.into();
+        Ok(Some(Outage { nodes: others.cloned().collect(), is_isolation, heard_at: None }))
+    }
+
+    /// Like [`detect`](Self::detect), for a reader that has no list yet. Of the `candidates` for
+    /// it, those that stopped or fell silent long before the last one would have been removed.
+    pub(super) fn reconstruct<'a>(
+        node: &ChitchatHandle,
+        candidates: impl Iterator<Item = &'a NodeId>,
+    ) -> Result<Option<Outage>, Error> {
+        let mut silent = Vec::new();
+        for node_id in candidates {
+            match Contact::of(node, node_id)? {
+                Contact::Heard => return Ok(None),
+                Contact::Silent(silence) => silent.push((node_id, silence)),
+                Contact::Stopped | Contact::Unknown => {}
+            }
+        }
+
+        let shortest = silent.iter().map(|(_, silence)| *silence).fold(f64::INFINITY, f64::min);
+        silent.retain(|(_, silence)| silence - shortest < ISOLATED_AFTER.into());
+        Outage::detect(node, silent.iter().map(|(node_id, _)| *node_id))
+    }
+
+    /// Returns the outage, unless it is over. `others` are the other nodes that are now in the list.
+    pub(super) fn update<'a>(
+        mut self,
+        node: &ChitchatHandle,
+        others: impl Iterator<Item = &'a NodeId> + Clone,
+    ) -> Result<Option<Outage>, Error> {
+        self.nodes.extend(others.clone().cloned());
+
+        let Some(heard_at) = self.heard_at else {
+            match shared_silence(node, self.nodes.iter())? {
+                Some(silence) => self.is_isolation |= silence > ISOLATED_AFTER.into(),
+                None => self.heard_at = Some(Instant::now()),
+            }
+            return Ok(Some(self));
+        };
+
+        // If the nodes that had returned fall silent again, the outage continues.
+        let since_heard = heard_at.elapsed().div_duration_f64(node.gossip_interval());
+        let has_returned = |silence: f64| silence < since_heard + f64::from(SILENT_AFTER + 1);
+        if shared_silence(node, others.clone())?.is_some_and(has_returned)
+            && let Some(next) = Outage::detect(node, others)?
+        {
+            return Ok(Some(Outage { is_isolation: self.is_isolation, ..next }));
+        }
+
+        let short_recovery = node.gossip_interval().saturating_mul(SILENT_AFTER);
+        let recovery = if self.is_isolation { MAX_RECOVERY } else { short_recovery };
+        Ok((heard_at.elapsed() < recovery).then_some(self))
+    }
+
+    /// Whether all of these other nodes can be heard again.
+    pub(super) fn has_healed<'a>(
+        &self,
+        node: &ChitchatHandle,
+        others: impl Iterator<Item = &'a NodeId>,
+    ) -> Result<bool, Error> {
+        for node_id in others {
+            if matches!(Contact::of(node, node_id)?, Contact::Silent(_)) {
+                return Ok(false);
+            }
+        }
+        Ok(self.heard_at.is_some())
+    }
+}
+
+/// The gossip intervals for which all these nodes have been silent. `None` if one of them is not,
+/// or none is known.
+fn shared_silence<'a>(
+    node: &ChitchatHandle,
+    others: impl Iterator<Item = &'a NodeId>,
+) -> Result<Option<f64>, Error> {
+    let mut shortest: Option<f64> = None;
+    for node_id in others {
+        match Contact::of(node, node_id)? {
+            Contact::Heard | Contact::Stopped => return Ok(None),
+            Contact::Silent(silence) => shortest = Some(shortest.unwrap_or(silence).min(silence)),
+            Contact::Unknown => {}
+        }
+    }
+    Ok(shortest)
+}

@@ -1,0 +1,190 @@
+//! Keeps a list of values up to date, and remembers the entries that isolation would remove.
+//!
+//! An entry is *kept* if it has expired or its node is dead, but its owner has not withdrawn it. A
+//! snapshot still holds such a value, until the owner's renewal or deletion arrives.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chitchat::{ClusterStateSnapshot, Error, Incarnation, NodeId, NodeState, NodeStatus};
+use tokio::time::Instant;
+
+use super::isolation::{Contact, MAX_RECOVERY, Outage};
+use super::selection::{Entries, Selection};
+use crate::routes::view::View;
+
+#[derive(Default)]
+pub(super) struct List {
+    pub(super) is_stale: bool,
+    /// The key, node and value of each entry, sorted.
+    pub(super) entries: Vec<(Arc<str>, NodeId, Arc<str>)>,
+}
+
+/// A node that has entries in the list.
+struct Listed {
+    incarnation: Incarnation,
+    entries: Entries,
+}
+
+pub(super) struct Tracker<'a> {
+    view: &'a View,
+    selection: &'a Selection,
+    snapshot: Arc<ClusterStateSnapshot>,
+    nodes: BTreeMap<NodeId, Listed>,
+    /// The nodes that have kept entries, and since when.
+    kept: BTreeMap<NodeId, Instant>,
+    outage: Option<Outage>,
+    /// The node has restarted while it was cut off, so it has no state of the others.
+    misses_stored_peers: bool,
+}
+
+impl<'a> Tracker<'a> {
+    pub(super) fn new(
+        view: &'a View,
+        selection: &'a Selection,
+        snapshot: Arc<ClusterStateSnapshot>,
+    ) -> Result<Self, Error> {
+        let is_candidate = |state: &&Arc<NodeState>| {
+            !snapshot.is_self(state.id()) && !selection.last_known(state).is_empty()
+        };
+        let candidates = snapshot.nodes().filter(is_candidate).map(|state| &state.id().node_id);
+
+        let mut tracker = Tracker {
+            view,
+            selection,
+            snapshot: Arc::clone(&snapshot),
+            nodes: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            outage: Outage::reconstruct(&view.node, candidates)?,
+            misses_stored_peers: view.checkup.misses_stored_peers(),
+        };
+        for state in snapshot.nodes() {
+            tracker.update_node(&state.id().node_id)?;
+        }
+        Ok(tracker)
+    }
+
+    pub(super) fn list(&self) -> List {
+        let entries = self.nodes.iter().flat_map(|(node_id, listed)| {
+            let entries = listed.entries.iter();
+            entries.map(|(key, value)| (Arc::clone(key), node_id.clone(), Arc::clone(value)))
+        });
+        let mut entries: Vec<_> = entries.collect();
+        entries.sort();
+        List { is_stale: self.is_stale(), entries }
+    }
+
+    /// Applies a snapshot, and returns whether the list has changed.
+    pub(super) fn advance(&mut self, snapshot: Arc<ClusterStateSnapshot>) -> Result<bool, Error> {
+        let mut changed = self.selection.changed_nodes(&self.snapshot, &snapshot);
+        // The deletion of an expired key is no event.
+        let version = |snapshot: &ClusterStateSnapshot, node_id: &str| {
+            snapshot.node(node_id).map(|state| state.max_version())
+        };
+        let has_written =
+            |node_id: &&NodeId| version(&self.snapshot, node_id) != version(&snapshot, node_id);
+        changed.extend(self.kept.keys().filter(has_written).cloned());
+        self.snapshot = snapshot;
+
+        if changed.is_empty() { Ok(false) } else { self.update(&changed) }
+    }
+
+    /// Like [`advance`](Self::advance), but also applies what has changed with time alone.
+    pub(super) fn review(&mut self, snapshot: Arc<ClusterStateSnapshot>) -> Result<bool, Error> {
+        let mut changed = self.selection.changed_nodes(&self.snapshot, &snapshot);
+        changed.extend(self.kept.keys().cloned());
+        self.snapshot = snapshot;
+
+        self.update(&changed)
+    }
+
+    fn update(&mut self, node_ids: &BTreeSet<NodeId>) -> Result<bool, Error> {
+        let was_stale = self.is_stale();
+        self.misses_stored_peers =
+            self.misses_stored_peers && self.view.checkup.misses_stored_peers();
+
+        // The outage is judged by the previous list, from which these nodes may be about to vanish.
+        let node = &self.view.node;
+        self.outage = match self.outage.take() {
+            None => Outage::detect(node, self.others())?,
+            Some(outage) if self.kept.is_empty() && outage.has_healed(node, self.others())? => None,
+            Some(outage) => outage.update(node, self.others())?,
+        };
+
+        // The end of an outage must release all its entries, or the next update would begin another.
+        let released = if self.outage.is_none() { self.kept.clone() } else { BTreeMap::new() };
+        let mut has_changed = false;
+        for node_id in node_ids.iter().chain(released.keys()) {
+            has_changed |= self.update_node(node_id)?;
+        }
+
+        if self.is_stale() != was_stale {
+            self.log_staleness();
+            has_changed = true;
+        }
+        Ok(has_changed)
+    }
+
+    /// Returns whether the node's entries have changed.
+    fn update_node(&mut self, node_id: &NodeId) -> Result<bool, Error> {
+        let before = self.nodes.remove(node_id);
+        let kept_since = self.kept.remove(node_id).unwrap_or_else(Instant::now);
+        let Some(state) = self.snapshot.node(node_id) else { return Ok(before.is_some()) };
+        let incarnation = state.incarnation();
+
+        let mut entries = self.selection.current(state);
+        if let Some(before) = before.as_ref().filter(|before| before.incarnation == incarnation) {
+            let is_lost =
+                |key: &str| before.entries.contains_key(key) && !entries.contains_key(key);
+            let mut lost = self.selection.last_known(state);
+            lost.retain(|key, _| is_lost(key));
+
+            if !lost.is_empty() && self.keeps(state, kept_since)? {
+                entries.append(&mut lost);
+                self.kept.insert(node_id.clone(), kept_since);
+            }
+        }
+
+        let has_changed = entries != before.map(|before| before.entries).unwrap_or_default();
+        if !entries.is_empty() {
+            self.nodes.insert(node_id.clone(), Listed { incarnation, entries });
+        }
+        Ok(has_changed)
+    }
+
+    /// Whether a node's entries stay, although they have expired or it is dead.
+    fn keeps(&self, state: &NodeState, kept_since: Instant) -> Result<bool, Error> {
+        Ok(match Contact::of(&self.view.node, &state.id().node_id)? {
+            Contact::Stopped | Contact::Unknown => false,
+            _ if self.outage.is_some() => true,
+            Contact::Silent(_) => false,
+            // Its renewal or deletion is on its way. After a short outage, heartbeats arrive first.
+            Contact::Heard => {
+                state.status() == NodeStatus::Alive && kept_since.elapsed() < MAX_RECOVERY
+            }
+        })
+    }
+
+    /// The nodes in the list, except this one.
+    fn others(&self) -> impl Iterator<Item = &NodeId> + Clone {
+        self.nodes.keys().filter(|node_id| **node_id != self.snapshot.self_id().node_id)
+    }
+
+    fn is_stale(&self) -> bool {
+        self.misses_stored_peers || self.outage.as_ref().is_some_and(|outage| outage.is_isolation)
+    }
+
+    fn log_staleness(&self) {
+        let (prefix, nodes) = (&self.selection.prefix, self.others().count());
+        if self.is_stale() {
+            tracing::warn!(
+                ?prefix,
+                nodes,
+                "all other nodes in a list of values are silent: keeping their entries; check this \
+                 node's network"
+            );
+        } else {
+            tracing::info!(?prefix, nodes, "a list of values is current again");
+        }
+    }
+}

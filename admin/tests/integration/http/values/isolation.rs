@@ -1,0 +1,111 @@
+//! What begins and ends the time in which a reader keeps entries.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::harness::{Cluster, Reader, T, addr, summary};
+use crate::http::common::get;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const RECOVERY: Duration = Duration::from_secs(10);
+
+/// Node 0 has been cut off from three servers for a minute.
+async fn isolated(ttl: Option<Duration>, query: &str) -> (Cluster, Reader) {
+    let cluster = Cluster::start(1, 1, 3, ttl).await;
+    let reader = cluster.reader(0, query).await;
+    cluster.cut_off(0..1);
+    sleep(MINUTE).await;
+
+    assert_eq!(cluster.nodes[0].snapshot().live_nodes().count(), 1);
+    assert_eq!(reader.history(), ["1 2 3", "1 2 3 stale"]);
+    (cluster, reader)
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_stay_although_their_node_is_dead_or_their_condition_has_expired() {
+    for (ttl, query) in [(None, ""), (Some(T * 6), "&where=role=web")] {
+        let (cluster, reader) = isolated(ttl, query).await;
+        cluster.network.heal();
+        sleep(MINUTE).await;
+        assert_eq!(reader.history(), ["1 2 3", "1 2 3 stale", "1 2 3"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_reader_gets_what_the_node_sees_and_is_told_that_it_is_stale() {
+    let (cluster, _) = isolated(Some(T * 6), "").await;
+    assert_eq!(summary(&get(&cluster.app(0), "/v1/values?prefix=service/").await), "stale");
+
+    let reader = cluster.reader(0, "").await;
+    sleep(MINUTE).await;
+    assert_eq!(reader.history(), ["stale"]);
+    cluster.network.heal();
+    reader.until("1 2 3").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn servers_that_are_lost_one_by_one_are_no_isolation() {
+    let cluster = Cluster::start(1, 1, 3, None).await;
+    let reader = cluster.reader(0, "").await;
+    for server in cluster.servers.clone() {
+        cluster.nodes[server].abort().await;
+        sleep(MINUTE).await;
+    }
+
+    assert_eq!(reader.history(), ["1 2 3", "2 3", "3", ""]);
+    assert_eq!(summary(&get(&cluster.app(0), "/v1/values?prefix=service/").await), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn servers_whose_ports_are_closed_are_not_silent() {
+    let cluster = Cluster::start(1, 1, 3, None).await;
+    let reader = cluster.reader(0, "").await;
+    for server in cluster.servers.clone() {
+        cluster.nodes[server].abort().await;
+        cluster.network.refuse_at(addr(server));
+    }
+    reader.until("").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_was_deleted_meanwhile_is_released_with_its_log() {
+    let (cluster, reader) = isolated(None, "").await;
+    cluster.nodes[2].delete("service/web").expect("deleted");
+
+    let healed_at = Instant::now();
+    cluster.network.heal();
+    assert!(reader.until("1 3").await < healed_at + RECOVERY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn servers_that_do_not_return_are_released_ten_seconds_after_the_first_one() {
+    let (cluster, reader) = isolated(None, "").await;
+    cluster.nodes[1].abort().await;
+    cluster.nodes[2].abort().await;
+    // The one that returns is not even in the list any more.
+    cluster.nodes[3].delete("service/web").expect("deleted");
+    sleep(MINUTE).await;
+
+    cluster.network.heal();
+    let heard_at = reader.until("1 2 stale").await;
+    let waited = reader.until("").await - heard_at;
+    assert!((RECOVERY - T..RECOVERY + T).contains(&waited), "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_node_is_released_and_the_others_stay() {
+    let (cluster, reader) = isolated(None, "").await;
+    cluster.nodes[0].forget("1").expect("forgotten");
+    cluster.nodes[0].forget("2").expect("forgotten");
+    sleep(MINUTE).await;
+    reader.until("3 stale").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_readers_own_keys_still_change() {
+    let (cluster, reader) = isolated(None, "").await;
+    cluster.nodes[0].set_with_ttl("service/web", "here", T * 6).expect("set");
+    reader.until("0 1 2 3 stale").await;
+    reader.until("1 2 3 stale").await;
+}

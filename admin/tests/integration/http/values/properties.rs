@@ -1,0 +1,99 @@
+//! Partitions at random moments. Each failure names its seed.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use chitchat_test_support::size::seeds_to_run;
+use tokio::time::{Instant, sleep};
+
+use super::harness::{Cluster, T};
+
+/// Numbers that depend only on the seed.
+struct Dice(u64);
+
+impl Dice {
+    fn pick(&mut self, range: Range<usize>) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        range.start + usize::try_from(self.0 >> 40).expect("24 bits") % range.len()
+    }
+
+    /// A time within a range of gossip intervals.
+    fn intervals(&mut self, range: Range<usize>) -> Duration {
+        T * u32::try_from(self.pick(range.start * 100..range.end * 100)).expect("small") / 100
+    }
+
+    /// Mostly the shortest time to live that is supported, or one close to it.
+    fn ttl(&mut self) -> Option<Duration> {
+        [Some(T * 6), Some(self.intervals(6..10)), Some(T * 20), None][self.pick(0..4)]
+    }
+}
+
+fn names(nodes: Range<usize>) -> String {
+    Vec::from_iter(nodes.map(|index| index.to_string())).join(" ")
+}
+
+fn for_each_seed(test: impl AsyncFn(u64, Dice)) {
+    for seed in 1..=seeds_to_run(60) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
+        println!("seed {seed}");
+        runtime.block_on(test(seed, Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15))));
+    }
+}
+
+#[test]
+fn no_list_lacks_a_running_server_and_each_is_right_soon_after_the_network_heals() {
+    for_each_seed(async |seed, mut dice| {
+        let (reader_count, server_count) = (dice.pick(1..3), dice.pick(3..7));
+        let cluster = Cluster::start(seed, reader_count, server_count, dice.ttl()).await;
+        let mut readers = Vec::new();
+        for index in 0..reader_count {
+            readers.push(cluster.reader(index, "").await);
+        }
+
+        let Range { start, end } = cluster.servers;
+        let loses_server = dice.pick(0..2) == 0;
+        for is_last in [false, false, true] {
+            sleep(dice.intervals(0..12)).await;
+            cluster.cut_off(0..dice.pick(1..reader_count + 1));
+            // Short outages end about when keys expire, or nodes are marked dead.
+            let longest = [8, 24, 70][dice.pick(0..3)];
+            sleep(dice.intervals(1..longest)).await;
+            if is_last && loses_server {
+                cluster.nodes[start].abort().await;
+            }
+            cluster.network.heal();
+        }
+
+        // A lost server is kept for 10 s after the others are heard.
+        let survivors = start + usize::from(loses_server)..end;
+        sleep(if loses_server { T * 32 } else { T * 12 }).await;
+        for reader in readers {
+            let (history, survivors) = (reader.history(), names(survivors.clone()));
+            assert!(history.iter().all(|list| list.contains(&survivors)), "{history:?}");
+            assert_eq!(history.last(), Some(&survivors), "{history:?}");
+        }
+    });
+}
+
+#[test]
+fn lost_servers_are_removed_as_quickly_as_by_the_library() {
+    for_each_seed(async |seed, mut dice| {
+        let servers = dice.pick(1..7);
+        let cluster = Cluster::start(seed, 1, servers, dice.ttl()).await;
+        let reader = cluster.reader(0, "").await;
+        let mut library = cluster.nodes[0].watch_prefix("service/", str::parse::<String>);
+
+        sleep(dice.intervals(0..12)).await;
+        // Some of the servers, or the only one.
+        let lost = 1..1 + dice.pick(1..servers.max(2));
+        let survivors = lost.end..cluster.servers.end;
+        cluster.cut_off(lost);
+
+        library.wait_for(|values| values.len() == survivors.len()).await.expect("it runs");
+        let expected_at = Instant::now();
+        let delay = reader.until(&names(survivors)).await.saturating_duration_since(expected_at);
+        assert!(delay <= Duration::from_millis(10), "{delay:?}");
+        assert!(reader.lists().iter().all(|(_, list)| !list.stale), "{:?}", reader.history());
+    });
+}
