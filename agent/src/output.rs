@@ -87,7 +87,7 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
 /// Prints a line that is JSON already. JSON allows some control characters in strings, which a
 /// terminal would obey, so they are escaped.
 pub(crate) fn json_text(text: &str) -> Result<(), Failure> {
-    line(&without_controls(text))
+    write_line(io::stdout().lock(), &without_controls(text))
 }
 
 /// Includes the characters that reorder text or break lines, which could make it read as another.
@@ -97,10 +97,16 @@ fn is_control(letter: char) -> bool {
 }
 
 fn without_controls(json: &str) -> String {
-    let escape = |letter: char| {
-        if is_control(letter) { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() }
-    };
-    json.chars().map(escape).collect()
+    let mut escaped = String::with_capacity(json.len());
+    for letter in json.chars() {
+        if is_control(letter) {
+            // Writing to a string cannot fail.
+            let _ = write!(escaped, "\\u{:04x}", u32::from(letter));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    escaped
 }
 
 /// Escapes text from other members. Control characters could move the cursor, or worse.
