@@ -6,11 +6,11 @@ use std::time::Duration;
 use chitchat_admin::api::Values;
 use clap::Args;
 use tokio::sync::watch::{Receiver, Sender, channel};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::follow::{
-    Backoff, Handler, MIN_PAUSE, RUN_SPACING, exec_timeout, explain_wait, reconnect,
-    report_misplaced_flags, until_stopped,
+    Backoff, Handler, RUN_SPACING, exec_timeout, explain_wait, reconnect, report_misplaced_flags,
+    until_stopped, wait_to_retry,
 };
 use super::members::key_value;
 use crate::client::{Client, Target, encoded};
@@ -152,9 +152,7 @@ async fn run(
         // The failed run may have undone the last successful one.
         handled.clear();
         output::notice(&format!("retrying in {pause:?}"));
-        let failed_at = Instant::now();
-        let _ = timeout(pause, lists.wait_for(|latest| *latest != list)).await;
-        sleep_until(failed_at + MIN_PAUSE).await;
+        wait_to_retry(pause, lists.wait_for(|latest| *latest != list)).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! What `chitchat watch --exec` does after its command has failed.
+//! What `--exec` does after its command has failed.
 
 use serde_json::{Value, json};
 
@@ -47,6 +47,30 @@ fn a_command_that_always_times_out_gets_growing_pauses_which_a_signal_ends() {
 }
 
 #[test]
+fn a_change_ends_the_pause() {
+    let agent = Agent::start("a", &[]);
+    let folder = crate::short_folder();
+    let start = |subcommand: &str, prefix: &str, script: &str| {
+        let mut command = chitchat([subcommand, prefix, "--socket"]);
+        command.arg(agent.socket()).args(["--exec", "sh", "-c", script]).current_dir(folder.path());
+        let mut running = Running::start(&mut command);
+        running.log_line("retrying");
+        running
+    };
+    let _undisturbed = start("watch", "other", "echo >>runs; false");
+    let mut readers = ["watch", "values"].map(|subcommand| start(subcommand, "key", "false"));
+
+    for value in ["1", "2", "3", "4", "5"] {
+        agent.run(&["set", "key", value]).success();
+        for reader in &mut readers {
+            reader.log_line("retrying");
+        }
+    }
+    let runs = std::fs::read(folder.path().join("runs")).expect("a file").len();
+    assert!(runs < 5, "six runs took as long as {runs} with whole pauses");
+}
+
+#[test]
 fn a_retry_waits_for_an_agent_that_has_stopped() {
     let mut agent = Agent::start("a", &[]);
     let mut watcher = watch(&agent, &[], "cat; false");
@@ -75,6 +99,7 @@ fn the_flags_need_a_command_and_broadcasts_cannot_be_retried() {
     for (args, cause) in [
         (&["--retry"][..], "--exec"),
         (&["--no-retry"], "--exec"),
+        (&["--exec-timeout=0", "--exec", "true"], "kill every run"),
         (&["--retry", "--topic=t", "--exec", "true"], "--topic"),
     ] {
         let error = run(chitchat(["watch", "--socket=/dev/null"]).args(args)).failure(2);

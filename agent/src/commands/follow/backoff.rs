@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-/// A change ends a pause, but not before this time.
-pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(1);
+use tokio::time::{sleep, timeout};
+
+const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Doubles the pause with each failure in a row.
@@ -21,9 +22,25 @@ impl Backoff {
     }
 }
 
+/// Waits for the pause to end. A `change` may correct what has made the command fail, so it ends the
+/// pause early, though not before the shortest one would end.
+pub(crate) async fn wait_to_retry(pause: Duration, change: impl Future) {
+    let pause_or_change = async { timeout(pause, change).await.is_ok() };
+    tokio::join!(pause_or_change, sleep(MIN_PAUSE));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_ends_a_pause_but_not_before_a_second() {
+        for (change_after, expected) in [(0, 1), (3, 3), (60, 30)] {
+            let start = tokio::time::Instant::now();
+            wait_to_retry(MAX_PAUSE, sleep(Duration::from_secs(change_after))).await;
+            assert_eq!(start.elapsed(), Duration::from_secs(expected));
+        }
+    }
 
     #[test]
     fn the_pause_grows_to_a_limit_and_a_success_resets_it() {

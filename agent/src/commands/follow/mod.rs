@@ -12,7 +12,7 @@ use chitchat_admin::api::NodeCondition;
 use clap::Args;
 use tokio::time::sleep;
 
-pub(super) use self::backoff::{Backoff, MIN_PAUSE};
+pub(super) use self::backoff::{Backoff, wait_to_retry};
 pub(super) use self::handler::Handler;
 use self::reaper::Reaper;
 use crate::client::{Client, Lines};

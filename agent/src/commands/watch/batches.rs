@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use crate::commands::follow::RUN_SPACING;
 use crate::exit::Failure;
-
-/// The total time that a run waits for further batches after its first.
-const COLLECTION_TIME: Duration = Duration::from_millis(100);
 
 // These are compared as text, which saves parsing every value.
 const SNAPSHOT_END: &str = r#"{"type":"snapshot_end"}"#;
@@ -30,29 +28,41 @@ impl<F: AsyncFnMut() -> Result<String, Failure>> Batches<F> {
 
     /// Waits for changes, and adds complete batches to `input`. An error means that the node is gone.
     ///
-    /// A backlog is read to its end. The stream may never pause, so this stops once it has taken
-    /// longer than the `last_run` of the command, during which the backlog built up.
+    /// The first batch after a quiet time is returned immediately. Otherwise, this waits for further
+    /// ones, and reads a backlog to its end. The stream may never pause, so it stops once it has
+    /// taken longer than the `last_run` of the command, during which the backlog built up.
     pub(super) async fn collect(
         &mut self,
         input: &mut String,
-        last_run: Duration,
+        last_run: Option<Duration>,
     ) -> Result<(), Failure> {
-        // A batch is empty if it had only renewals, and those are skipped.
-        while input.is_empty() {
-            let first = (self.next_line)().await?;
-            *input = self.complete(first).await?;
-        }
-        let deadline = Instant::now() + COLLECTION_TIME + last_run;
+        let idle_since = Instant::now();
+        *input = self.next().await?;
+        let was_quiet = idle_since.elapsed() >= RUN_SPACING;
+        let Some(last_run) = last_run.filter(|_| !was_quiet) else { return Ok(()) };
+
+        let deadline = Instant::now() + RUN_SPACING + last_run;
         let mut waited = Duration::ZERO;
-        while waited < COLLECTION_TIME && Instant::now() < deadline {
+        while waited < RUN_SPACING && Instant::now() < deadline {
             let since = Instant::now();
-            let Ok(first) = timeout(COLLECTION_TIME - waited, (self.next_line)()).await else {
+            let Ok(first) = timeout(RUN_SPACING - waited, (self.next_line)()).await else {
                 break;
             };
             waited += since.elapsed();
             input.push_str(&self.complete(first?).await?);
         }
         Ok(())
+    }
+
+    /// Waits for a batch with changes. One is empty if it had only renewals, and those are skipped.
+    pub(super) async fn next(&mut self) -> Result<String, Failure> {
+        loop {
+            let first = (self.next_line)().await?;
+            let batch = self.complete(first).await?;
+            if !batch.is_empty() {
+                return Ok(batch);
+            }
+        }
     }
 
     /// Reads the batch that starts with `line`, however long that takes.
@@ -83,7 +93,7 @@ mod tests {
             sleep(Duration::from_millis(delay)).await;
             Ok(line.to_owned())
         };
-        let (mut input, last_run) = (String::new(), Duration::from_millis(last_run));
+        let (mut input, last_run) = (String::new(), Some(Duration::from_millis(last_run)));
         Batches::new(next_line).collect(&mut input, last_run).await.unwrap();
         input.lines().count()
     }
@@ -100,6 +110,14 @@ mod tests {
         assert_eq!(collected(flood, 0).await, 5);
         let steady = [(30, "change"), (0, BATCH_END)].into_iter().cycle();
         assert_eq!(collected(steady, 20_000).await, 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_change_after_a_quiet_time_waits_for_no_other() {
+        let start = Instant::now();
+        let lines = [(100, "change"), (0, BATCH_END), (1, "later"), (0, BATCH_END), (500, "last")];
+        assert_eq!(collected(lines, 2_000).await, 1);
+        assert_eq!(start.elapsed(), Duration::from_millis(100));
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,15 +11,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use self::batches::Batches;
 use self::events::Events;
 use super::follow::{
-    Backoff, Handler, explain_wait, reconnect, report_misplaced_flags, until_stopped,
+    Backoff, Handler, exec_timeout, explain_wait, reconnect, report_misplaced_flags, until_stopped,
+    wait_to_retry,
 };
 use crate::client::{Client, Target, encoded};
-use crate::config::parse::duration;
 use crate::exit::Failure;
 use crate::output;
 
@@ -54,11 +54,12 @@ pub(crate) struct WatchArgs {
     /// Only one instance runs at a time, including its child processes. Changes that arrive in the
     /// meantime are batched for the next run, and an atomic update is never split between runs. If a
     /// run fails or times out, the next one receives the whole state, after a pause that doubles from
-    /// 1s to at most 30s. Keys and values come from other nodes, so treat them as untrusted input.
+    /// 1s to at most 30s, or sooner after a change. Keys and values come from other nodes, so treat
+    /// them as untrusted input.
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_names = ["COMMAND", "ARGS"])]
     exec: Vec<String>,
     /// Send SIGTERM to the command and its child processes after this time, and SIGKILL 5s later.
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
+    #[arg(long, value_name = "TIME", value_parser = exec_timeout, default_value = "30s")]
     exec_timeout: Duration,
     /// Retry a command that fails or times out. This is the default, except with --topic, which
     /// handles each broadcast at most once.
@@ -90,8 +91,8 @@ pub(crate) async fn watch(args: &WatchArgs) -> Result<(), Failure> {
 /// Why a stream of changes is no longer read.
 enum Interruption {
     NodeIsGone(Failure),
-    /// The command has failed, and needs a new snapshot after this pause.
-    Retry(Duration),
+    /// The command has failed, and needs a new snapshot.
+    Retry,
 }
 
 async fn follow_keys(
@@ -127,14 +128,9 @@ async fn follow_keys(
             never = explain_wait(&client, WAITING), if !args.no_wait => match never {},
         };
 
-        // The stream is closed by now, so no changes accumulate during a pause.
         let connected = match interruption {
             Interruption::NodeIsGone(gone) => Err(gone),
-            Interruption::Retry(pause) => {
-                output::notice(&format!("retrying with the whole state in {pause:?}"));
-                sleep(pause).await;
-                client.stream(&path).await
-            }
+            Interruption::Retry => client.stream(&path).await,
         };
         lines = match connected {
             Ok(lines) => lines,
@@ -162,18 +158,21 @@ async fn run(
     backoff: &mut Option<Backoff>,
 ) -> Result<Interruption, Failure> {
     let mut batches = Batches::new(async || events.next().await);
-    let mut last_run = Duration::ZERO;
+    let mut last_run = None;
     loop {
         let mut input = String::new();
         let collected = batches.collect(&mut input, last_run).await;
         if !input.is_empty() {
             let start = Instant::now();
             let has_succeeded = handler.handle(input).await?;
-            last_run = start.elapsed();
+            last_run = Some(start.elapsed());
 
             let pause = backoff.as_mut().and_then(|backoff| backoff.record(has_succeeded));
             if let Some(pause) = pause {
-                return Ok(Interruption::Retry(pause));
+                output::notice(&format!("retrying with the whole state in {pause:?}"));
+                // The next snapshot will include the change that ends the pause.
+                wait_to_retry(pause, batches.next()).await;
+                return Ok(Interruption::Retry);
             }
         }
         if let Err(gone) = collected {
