@@ -3,7 +3,18 @@
 //! Each *push* of a change costs every node a message, whereas one gossip *exchange* can carry many
 //! changes. When the count of recent changes exceeds a limit, the cluster is *busy*, and the node
 //! batches changes into exchanges instead of pushing them. A node that cannot keep up lowers its
-//! limit, and tells its peers, which *spare* it their pushes while the load is *high*.
+//! limit, and tells its peers that it is *behind*. They skip it while the load is *high*.
+//!
+//! With the default settings, the count is about the number of changes per second:
+//!
+//! | count | band | what changes from there |
+//! | --- | --- | --- |
+//! | up to 8 | few | nothing: only an overloaded node batches |
+//! | above 8, [`FEW_CHANGES`] | moderate | a slow host may lower its limit, and a spoke batches the changes of others |
+//! | above 60 | near high | a node pushes what it first receives in an exchange, because peers may be batching |
+//! | above 80, [`HIGH_LOAD`] | high | members that are behind get no pushes, and batch; if many are, all nodes batch |
+//! | above 192, [`QUIET_SHARE`] of the limit | near the limit | fast writers pause for longer, and a busy node stays busy for up to [`BUSY_HOLD`] |
+//! | above 256, the limit | busy | the node batches |
 //!
 //! The count also determines how long to delay *lists*, the messages from which neighbours detect
 //! lost pushes. Delays are multiples of the configured `push_delay`.
@@ -133,8 +144,8 @@ impl Load {
         self.peers = peers;
     }
 
-    /// A member that is spared pushes requests each change that it misses. If that applies to many,
-    /// their requests cost more than batching.
+    /// A member that is behind requests each change that it misses. If that applies to many, their
+    /// requests cost more than batching.
     fn current_limit(&self) -> f64 {
         if self.peers.are_many_behind() { self.limit.min(HIGH_LOAD) } else { self.limit }
     }
@@ -235,9 +246,9 @@ impl Load {
 
     /// Chooses between pushes, extra exchanges and the rounds alone.
     pub(super) fn decide(&self, config: &Config, condition: Condition) -> Decision {
-        // A spared node receives no pushes, so it has to fetch the changes in exchanges.
-        let is_spared = self.is_high() && !self.keeps_up(config, condition.lag);
-        let own_wait = if condition.is_overloaded || self.exceeds_lowered_limit() || is_spared {
+        // Peers do not push to a node that is behind, so it has to fetch the changes in exchanges.
+        let is_behind = self.is_high() && !self.keeps_up(config, condition.lag);
+        let own_wait = if condition.is_overloaded || self.exceeds_lowered_limit() || is_behind {
             Some(Wait::SlowHost)
         } else {
             self.is_busy().then_some(Wait::BusyCluster)
@@ -385,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_asks_to_be_spared_while_many_of_its_paths_are_slow() {
+    fn a_node_is_behind_while_many_of_its_paths_are_slow() {
         let mut load = Load::new(&config(), Timestamp::ZERO);
         for (slow, keeps_up) in [(4, false), (3, true)] {
             load.record_peers(Peers { all: 9, behind: slow, slow });
@@ -394,13 +405,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_never_batches_does_not_ask_to_be_spared() {
+    fn a_node_that_never_batches_is_never_behind() {
         let config = Config { max_push_delay: Some(config().push_delay), ..config() };
         assert!(Load::new(&config, Timestamp::ZERO).keeps_up(&config, SLOW_HOST_LAG * 2));
     }
 
     #[test]
-    fn a_lagging_host_asks_to_be_spared_and_batches_only_under_a_high_load() {
+    fn a_lagging_host_is_behind_and_batches_only_under_a_high_load() {
         let lag = SLOW_HOST_LAG * 2;
         for (per_second, own_wait) in [(50, None), (150, Some(Wait::SlowHost))] {
             let mut load = Load::new(&config(), Timestamp::ZERO);

@@ -2,7 +2,7 @@
 
 use crate::members::Members;
 use crate::time::Timestamp;
-use crate::tuning::{QUEUED_PEERS, SPARED_ONE_IN};
+use crate::tuning::{BEHIND_ONE_IN, QUEUED_PEERS};
 
 /// Counts of the live members that have sent this node a request or a reply.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,9 +36,9 @@ impl Peers {
         self.are_many(self.slow)
     }
 
-    /// Returns whether `count` members are too many to spare. A single member never is, so it cannot
+    /// Returns whether `count` members are too many to skip. A single member never is, so it cannot
     /// make the others batch.
     fn are_many(self, count: usize) -> bool {
-        count >= QUEUED_PEERS && count * SPARED_ONE_IN > self.all
+        count >= QUEUED_PEERS && count * BEHIND_ONE_IN > self.all
     }
 }

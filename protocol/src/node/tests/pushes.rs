@@ -345,7 +345,7 @@ fn claim(net: &mut Net, host: usize, keeps_up: bool) {
 }
 
 #[test]
-fn under_a_high_load_only_a_member_that_does_not_keep_up_is_spared() {
+fn under_a_high_load_only_a_member_that_is_behind_gets_no_pushes() {
     let mut net = settled(1, 8);
     write_at(&mut net, 150);
     assert_eq!(recipients_of_a_write(&mut net), [1, 2, 3, 4, 5, 6, 7], "all keep up");
@@ -379,7 +379,7 @@ fn only_a_request_or_the_start_of_its_reply_announces_anything() {
 }
 
 #[test]
-fn a_relay_that_falsely_asks_to_be_spared_only_delays_itself() {
+fn a_relay_that_falsely_claims_to_be_behind_only_delays_itself() {
     let hosts = 20;
     let mut net = settled(1, hosts);
 
