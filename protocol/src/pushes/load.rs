@@ -425,6 +425,16 @@ mod tests {
     }
 
     #[test]
+    fn timers_as_coarse_as_those_of_windows_do_not_switch_pushes_off() {
+        let lag = Duration::from_millis(16);
+        let mut load = load_with(4 << 20);
+        switches(&mut load, 300);
+
+        assert!(load.keeps_up(&config(), lag));
+        assert!(matches!(mode(&load, &config(), lag), Mode::Push(_)));
+    }
+
+    #[test]
     fn the_writes_in_a_delta_are_assumed_to_be_as_large_as_this_nodes_own() {
         let changes = |own_keys, versions, entries| {
             let mut load = Load::new(&config(), Timestamp::ZERO);
