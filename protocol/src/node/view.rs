@@ -16,9 +16,9 @@ use rand::rngs::StdRng;
 
 use crate::catch_up::CatchUp;
 use crate::config::Config;
+use crate::departure::Departure;
 use crate::digest::{Cell, Heartbeat, cell_of};
 use crate::id::{Incarnation, NodeId};
-use crate::leave::Leave;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
 use crate::members::{Member, Members, MinState, Removed};
@@ -239,7 +239,7 @@ pub(super) struct Machines<'a> {
     pub(super) partners: &'a mut Partners,
     pub(super) pushes: &'a mut Pushes,
     pub(super) source: &'a mut Source,
-    pub(super) leave: Option<&'a mut Leave>,
+    pub(super) leave: Option<&'a mut Departure>,
     pub(super) seeds: &'a Seeds,
     pub(super) catch_up: &'a CatchUp,
     pub(super) rng: &'a mut StdRng,

@@ -1,13 +1,13 @@
-//! Sends the messages of a graceful [leave](crate::leave), and records the replies (rule E2).
+//! Sends the messages of a graceful [leave](crate::departure), and records the replies (rule E2).
 //!
 //! A leaving node writes a reserved key to its log. It then sends the tail of the log to a few
 //! peers, its *witnesses*, until enough of them confirm that they have all of it.
 
 use rand::RngExt;
 
+use crate::departure::{Departure, Goal, LeaveOutcome, Situation};
 use crate::digest::LogState;
 use crate::id::NodeId;
-use crate::leave::{Goal, Leave, LeaveOutcome, Situation};
 use crate::log::{KEY_STATUS, STATUS_LEFT};
 use crate::members::Member;
 use crate::message::GossipKind;
@@ -39,7 +39,7 @@ impl Node {
         self.advance(now);
         if !self.has_announced_leave() {
             let interval = self.config.gossip_interval;
-            self.leaving = Some(Leave::new(Goal::Leave, &self.members, interval, self.now));
+            self.leaving = Some(Departure::new(Goal::Leave, &self.members, interval, self.now));
             self.restart_leave();
         }
     }
@@ -52,7 +52,7 @@ impl Node {
     }
 
     pub(in crate::node) fn has_announced_leave(&self) -> bool {
-        self.leaving.as_ref().is_some_and(Leave::is_announced)
+        self.leaving.as_ref().is_some_and(Departure::is_announced)
     }
 
     /// If this node is leaving or stopping, hands over the log of its current incarnation.

@@ -1,10 +1,10 @@
 //! Hands the last writes to a peer before a node stops without a leave (rule E2).
 //!
 //! Ordinary exchanges *acknowledge* how much of this node's log each peer has, so a node that has
-//! not written lately can stop immediately. Any other asks witnesses, as in a [leave](crate::leave).
+//! not written lately can stop immediately. Any other asks witnesses, as in a [leave](crate::departure).
 
+use crate::departure::{Departure, Goal};
 use crate::digest::Layout;
-use crate::leave::{Goal, Leave};
 use crate::message::GossipKind;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
@@ -24,7 +24,7 @@ impl Node {
         if self.leaving.is_none() && self.has_unacknowledged_writes() {
             let goal = Goal::Stop { version: self.own.log.version() };
             let interval = self.config.gossip_interval;
-            self.leaving = Some(Leave::new(goal, &self.members, interval, self.now));
+            self.leaving = Some(Departure::new(goal, &self.members, interval, self.now));
             self.continue_leave();
         }
     }
@@ -100,6 +100,6 @@ impl Inspector<'_> {
     /// Returns whether the wait of [`Node::prepare_stop`] has ended without any confirmation.
     pub fn has_given_up_last_writes(self) -> bool {
         let stop = self.node.leaving.as_ref().filter(|leave| !leave.is_announced());
-        stop.and_then(Leave::outcome).is_some_and(|outcome| outcome.confirmed == 0)
+        stop.and_then(Departure::outcome).is_some_and(|outcome| outcome.confirmed == 0)
     }
 }

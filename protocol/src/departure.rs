@@ -19,7 +19,7 @@
 //! A node that stops without announcing a leave hands over its log in the same way. Its peers
 //! cannot tell that it stops, so any live one that has the last write counts as a witness.
 //!
-//! [`Leave`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
+//! [`Departure`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
 //! sends nothing.
 
 use std::cmp::Reverse;
@@ -100,7 +100,7 @@ enum Priority {
 ///
 /// The outcome never changes once it is set.
 #[derive(Clone, Debug)]
-pub(crate) struct Leave {
+pub(crate) struct Departure {
     goal: Goal,
     /// This node's gossip interval.
     interval: Duration,
@@ -144,12 +144,17 @@ pub(crate) struct Situation {
 pub(crate) struct Step {
     /// The peers to which it should send a request now.
     pub(crate) ask: Vec<NodeId>,
-    /// When to call [`Leave::poll`] again, unless a message comes first.
+    /// When to call [`Departure::poll`] again, unless a message comes first.
     pub(crate) due: Timestamp,
 }
 
-impl Leave {
-    pub(crate) fn new(goal: Goal, members: &Members, interval: Duration, now: Timestamp) -> Leave {
+impl Departure {
+    pub(crate) fn new(
+        goal: Goal,
+        members: &Members,
+        interval: Duration,
+        now: Timestamp,
+    ) -> Departure {
         let mut recent_leavers: Vec<_> = members
             .gossiped()
             .filter(|(_, member)| member.has_left() && member.changed_at > now - MAX_LEAVE_TIME)
@@ -158,7 +163,7 @@ impl Leave {
         recent_leavers.sort_unstable();
         recent_leavers.truncate(MAX_RECENT_LEAVERS);
 
-        Leave {
+        Departure {
             goal,
             interval,
             ends_at: now + MAX_LEAVE_TIME,
