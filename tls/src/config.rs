@@ -20,6 +20,7 @@ use crate::name::segment::MAX_ID_LEN;
 use crate::node::NodeTls;
 use crate::reload::loaded::Loaded;
 use crate::reload::material::TlsMaterial;
+use crate::reload::reminder::own_ca_warning;
 use crate::reload::source::{IdentitySource, Parsed, Source};
 use crate::settings::Settings;
 use crate::time_text::Utc;
@@ -239,10 +240,13 @@ impl TlsConfig {
 
         let outdated = loaded.cas.lists.infos().filter_map(|list| list.warning(now));
         let ignored = loaded.cas.ignored_revocations.warnings();
-        loaded.warnings.iter().cloned().chain(outdated).chain(ignored).collect()
+        let setting = self.inner.settings.warn_before_expiry;
+        let own_ca =
+            loaded.identity.certificate().and_then(|own| own_ca_warning(own, setting, now));
+        loaded.warnings.iter().cloned().chain(outdated).chain(ignored).chain(own_ca).collect()
     }
 
-    /// Returns the earliest expiry in this node's certificate chain.
+    /// Returns the earliest expiry in this node's certificate chain, including its CA.
     ///
     /// For a certificate from a shared secret, this is the end of the year 9999.
     #[must_use]
@@ -399,7 +403,9 @@ impl ConfigInner {
                 recheck_own(&credentials, now)?;
             } else {
                 check_own(&credentials, now)?;
-                if switch == Switch::WhenValid && now < previous.not_after() {
+                let previous = previous.identity.certificate();
+                let is_previous_valid = previous.is_none_or(|own| now < own.validity.not_after);
+                if switch == Switch::WhenValid && is_previous_valid {
                     check_validity_has_started(&credentials, now)?;
                 }
             }

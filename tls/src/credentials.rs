@@ -129,7 +129,7 @@ impl Credentials {
     /// at `now` and not revoked, and be usable for the peer's `role`. The certificate must have
     /// exactly one SAN of the template's form, which must name this node's cluster, and
     /// `expected_node` if given. To allow for clock skew, a certificate counts as valid from five
-    /// minutes before its start.
+    /// minutes before its start. The anchor must not have expired, unless it is this node's own.
     ///
     /// # Errors
     ///
@@ -161,16 +161,16 @@ impl Credentials {
         Ok(PeerIdentity { node_id: node_id.into(), san: san.into(), not_after })
     }
 
-    /// Returns the earliest expiry in this node's certificate chain.
+    /// Returns the earliest expiry in this node's certificate chain, including its CA.
     #[must_use]
     pub fn not_after(&self) -> SystemTime {
-        self.generation.own.validity.not_after
+        self.generation.own.first_to_expire().not_after
     }
 
     /// Returns the start of validity of the certificate that [expires first](Self::not_after).
     #[must_use]
     pub fn not_before(&self) -> SystemTime {
-        self.generation.own.validity.not_before
+        self.generation.own.first_to_expire().not_before
     }
 
     /// Returns the subjects of the trusted CAs, truncated and escaped, by fingerprint.
@@ -185,7 +185,7 @@ impl Credentials {
     /// Returns the fingerprint of the trusted CA that issued this node's certificate, if any.
     #[must_use]
     pub fn issuer(&self) -> Option<&str> {
-        self.generation.own.issuer.as_deref()
+        self.generation.own.issuer.as_ref().map(|issuer| &*issuer.fingerprint)
     }
 
     /// Returns this node's certificate chain, its own certificate first.

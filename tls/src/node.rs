@@ -53,9 +53,9 @@ pub enum CredentialsEvent {
     },
     /// A certificate in this node's chain expires soon, or has expired.
     ///
-    /// Peers reject this node after the expiry. Reported daily.
+    /// Peers reject this node after the expiry, unless it is that of their own CA. Reported daily.
     Expiring {
-        /// The earliest expiry in this node's certificate chain.
+        /// The earliest expiry in this node's certificate chain, including its CA.
         not_after: SystemTime,
     },
     /// A revocation list is out of date. It stays in use. Reported daily.

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::SystemTime;
 
-use chitchat::tls::__internal::renewal_margin;
+use chitchat::tls::__internal::{is_limited_by_ca, renewal_margin};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::{Findings, Level, blocking};
@@ -126,13 +126,14 @@ fn examine_certificate(config: &Config, files: &TlsFiles, findings: &mut Finding
     let lifetime =
         credentials.not_after().duration_since(credentials.not_before()).unwrap_or_default();
     let left_in_words = brief(left);
-    if left < renewal_margin(lifetime) {
+    if left >= renewal_margin(lifetime) {
+        findings.add(Level::Good, "certificate", format!("valid for {left_in_words}"));
+    } else if !is_limited_by_ca(&credentials) {
+        // Otherwise the check above has warned about the CA.
         let text = format!(
             "{} expires in {left_in_words}; replace the file (no restart is needed)",
             cert.display()
         );
         findings.add(Level::Warning, "certificate", text);
-    } else {
-        findings.add(Level::Good, "certificate", format!("valid for {left_in_words}"));
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chitchat::metrics::CRL_NEXT_UPDATE;
+use chitchat::metrics::{CERTIFICATE_EXPIRY, CRL_NEXT_UPDATE};
 use chitchat::tls::{CaOptions, ClusterCa, IssueOptions, NodeCertificate, RevocationListOptions};
 use chitchat_test_support::wait::block_until;
 
@@ -20,9 +20,9 @@ fn doctor(config: &Path) -> Ended {
     run(chitchat(["doctor", "--json", "--config"]).arg(config))
 }
 
-fn next_update_gauge(agent: &Agent) -> u64 {
+fn gauge(agent: &Agent, name: &str) -> u64 {
     let page = agent.get("/metrics");
-    let line = page.lines().find(|line| line.starts_with(CRL_NEXT_UPDATE.name)).expect("the gauge");
+    let line = page.lines().find(|line| line.starts_with(name)).expect("the gauge");
     line.rsplit_once(' ').and_then(|(_, value)| value.parse().ok()).expect("a number")
 }
 
@@ -46,11 +46,33 @@ fn the_check_the_doctor_and_a_gauge_show_an_overdue_list() {
     let agent =
         Agent::start_command(chitchat(["agent", "--json", "--config"]).arg(&config), directory);
     assert!(doctor(&config).out.contains(WARNING));
-    assert_eq!(next_update_gauge(&agent), 1_700_000_000);
+    assert_eq!(gauge(&agent, CRL_NEXT_UPDATE.name), 1_700_000_000);
 
     fs::write(&config, CONFIG).expect("written");
     agent.process.signal("HUP");
-    block_until("no list is due", || next_update_gauge(&agent) == 253_402_300_799);
+    block_until("no list is due", || gauge(&agent, CRL_NEXT_UPDATE.name) == 253_402_300_799);
+}
+
+#[test]
+fn the_check_the_log_the_doctor_and_a_gauge_show_that_the_nodes_own_ca_has_expired() {
+    const WARNING: &str = "expired at 2023-11-14 22:13:20 UTC, after which only its own nodes";
+    let end = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
+    let ca = ClusterCa::generate_with("test", CaOptions::default().validity(end - DAY, end));
+
+    let directory = crate::short_folder();
+    let config = directory.path().join("config");
+    ca.and_then(|ca| ca.issue("a")).expect("issued").write_pem_files(&directory).expect("written");
+    fs::write(&config, CONFIG).expect("written");
+
+    let checked = run(chitchat(["agent", "--check", "--config"]).arg(&config));
+    assert!(checked.code == Some(0) && checked.err.contains(WARNING), "{checked:?}");
+    let mut agent =
+        Agent::start_command(chitchat(["agent", "--json", "--config"]).arg(&config), directory);
+    agent.process.log_line(WARNING);
+    assert_eq!(gauge(&agent, CERTIFICATE_EXPIRY.name), 1_700_000_000);
+
+    let found = doctor(&config);
+    assert!(found.out.contains(WARNING) && !found.out.contains("replace the file"), "{found:?}");
 }
 
 #[test]

@@ -47,8 +47,8 @@ pub(crate) struct OwnCertificate {
     pub(crate) certified: Arc<CertifiedKey>,
     /// Derives secrets from the private key. Unrelated to the cluster's shared secrets.
     pub(crate) secrets: Secrets,
-    /// Fingerprint of the trusted CA that issued it.
-    pub(crate) issuer: Option<String>,
+    /// The trusted CA that issued it.
+    pub(crate) issuer: Option<AnchorInfo>,
     /// The validity of the certificate that expires first on the way to that CA.
     pub(crate) validity: Validity,
 }
@@ -123,6 +123,10 @@ impl Loaded {
             }
         };
 
+        let issuer = identity.certificate().and_then(|own| own.issuer.as_ref());
+        cas.own_anchor = issuer.map(|issuer| issuer.fingerprint.clone());
+        warnings.extend(cas.expiry_warnings(SystemTime::now()));
+
         let cas = Arc::new(cas);
         Ok(Loaded { epoch: 0, leaf_epoch: 0, cas, secrets, identity, warnings, unusable_list })
     }
@@ -144,9 +148,16 @@ impl Loaded {
     }
 
     pub(crate) fn not_after(&self) -> SystemTime {
-        match &self.identity {
-            Identity::Certificate(own) => own.validity.not_after,
-            Identity::Secret(_) => secret::never(),
+        self.identity.certificate().map_or(secret::never(), |own| own.first_to_expire().not_after)
+    }
+}
+
+impl Identity {
+    /// Returns the certificate, unless it is derived from a secret.
+    pub(crate) fn certificate(&self) -> Option<&OwnCertificate> {
+        match self {
+            Identity::Certificate(own) => Some(own),
+            Identity::Secret(_) => None,
         }
     }
 }
@@ -188,9 +199,19 @@ impl OwnCertificate {
         Ok(OwnCertificate {
             certified,
             secrets: Secrets::new(settings.suite.hkdf_provider, key),
-            issuer: origin.map(|(fingerprint, _)| fingerprint.to_owned()),
-            validity: origin.map_or(validity, |(_, validity)| validity),
+            issuer: origin.as_ref().map(|origin| origin.anchor.clone()),
+            validity: origin.map_or(validity, |origin| origin.validity),
         })
+    }
+
+    /// Returns the CA if it expires before the chain does.
+    pub(crate) fn limiting_ca(&self) -> Option<&AnchorInfo> {
+        self.issuer.as_ref().filter(|ca| ca.validity.not_after < self.validity.not_after)
+    }
+
+    /// Returns the validity that ends first in the chain, including its CA.
+    pub(crate) fn first_to_expire(&self) -> Validity {
+        self.limiting_ca().map_or(self.validity, |ca| ca.validity)
     }
 }
 

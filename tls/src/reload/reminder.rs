@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::credentials::Credentials;
 use crate::node::CredentialsEvent;
+use crate::reload::loaded::OwnCertificate;
 use crate::verify::x509::Validity;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -25,6 +26,22 @@ pub fn renewal_margin(lifetime: Duration) -> Duration {
 fn warn_before(validity: Validity, setting: Option<Duration>) -> Duration {
     let lifetime = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
     setting.unwrap_or_else(|| renewal_margin(lifetime))
+}
+
+/// Returns a warning if this node's CA expires before its certificate, and should have been renewed.
+pub(crate) fn own_ca_warning(
+    own: &OwnCertificate,
+    setting: Option<Duration>,
+    now: SystemTime,
+) -> Option<String> {
+    let ca = own.limiting_ca()?;
+    (now >= ExpiryWatch::new(ca.validity, setting).warn_from).then(|| ca.renewal_warning(now))
+}
+
+/// Returns whether [`Credentials::not_after`] is the expiry of the CA, rather than of the chain.
+#[must_use]
+pub fn is_limited_by_ca(credentials: &Credentials) -> bool {
+    credentials.generation.own.limiting_ca().is_some()
 }
 
 /// Warns before a certificate expires, then daily, and once more when it has expired.
@@ -79,7 +96,7 @@ pub(crate) struct Reminders {
 
 impl Reminders {
     pub(crate) fn new(credentials: &Credentials, setting: Option<Duration>) -> Reminders {
-        let expiry = ExpiryWatch::new(credentials.generation.own.validity, setting);
+        let expiry = ExpiryWatch::new(credentials.generation.own.first_to_expire(), setting);
         Reminders { setting, expiry, stale: HashMap::new() }
     }
 
@@ -89,7 +106,7 @@ impl Reminders {
         credentials: &Credentials,
         now: SystemTime,
     ) -> Vec<CredentialsEvent> {
-        let validity = credentials.generation.own.validity;
+        let validity = credentials.generation.own.first_to_expire();
         if self.expiry.validity != validity {
             self.expiry = ExpiryWatch::new(validity, self.setting);
         }
@@ -97,6 +114,11 @@ impl Reminders {
         let mut events = Vec::new();
         if self.expiry.due(now) {
             events.push(CredentialsEvent::Expiring { not_after: validity.not_after });
+
+            // The event suggests a new certificate, which would not help.
+            if let Some(ca) = credentials.generation.own.limiting_ca() {
+                tracing::warn!("{}", ca.renewal_warning(now));
+            }
         }
 
         let mut stale = HashMap::new();

@@ -4,18 +4,21 @@
 //! root must still be able to revoke the intermediate CAs next to it. So this module works out
 //! which anchors issued which, and applies the revocation lists to that hierarchy.
 //!
-//! Only a revocation withdraws trust. An anchor's dates and extensions are not enforced, and it
-//! needs no list from its issuer, because running clusters may depend on such an anchor.
+//! Only revocation and expiry withdraw trust. An anchor's start date and extensions are not
+//! enforced, and it needs no list from its issuer, because running clusters may depend on such an
+//! anchor.
 
 use std::collections::BTreeSet;
+use std::time::SystemTime;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, TrustAnchor};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::der;
+use crate::time_text::Utc;
 use crate::verify::revocation::RevocationLists;
-use crate::verify::x509::{is_valid_signature, parse, shown_name};
+use crate::verify::x509::{Validity, is_valid_signature, parse, shown_name};
 
 /// The maximum number of certificates that one warning names. A file may list every node.
 const MAX_NAMED: usize = 3;
@@ -33,12 +36,13 @@ pub(crate) enum AnchorStatus {
     Revoked,
 }
 
-/// The name and status of an anchor.
-#[derive(Debug)]
+/// The name, validity and status of an anchor.
+#[derive(Clone, Debug)]
 pub(crate) struct AnchorInfo {
     pub(crate) fingerprint: String,
     /// Truncated and escaped for logs.
     pub(crate) subject: String,
+    pub(crate) validity: Validity,
     pub(crate) status: AnchorStatus,
 }
 
@@ -57,9 +61,32 @@ impl AnchorInfo {
         )
     }
 
+    /// Returns a warning if this anchor has expired, and is therefore ignored.
+    pub(crate) fn expiry_warning(&self, now: SystemTime) -> Option<String> {
+        let AnchorInfo { fingerprint, subject, validity, .. } = self;
+        (validity.not_after < now).then(|| {
+            format!(
+                "the CA certificate {subject} ({fingerprint}) is ignored, because it expired at {}; \
+                 renew it, or remove it from the trusted CAs",
+                Utc(validity.not_after)
+            )
+        })
+    }
+
+    /// Returns the warning for this node's own CA, which expires soon or has expired.
+    pub(crate) fn renewal_warning(&self, now: SystemTime) -> String {
+        let AnchorInfo { fingerprint, subject, validity, .. } = self;
+        let expires = if validity.not_after < now { "expired" } else { "expires" };
+        format!(
+            "this node's CA {subject} ({fingerprint}) {expires} at {}, after which only its own \
+             nodes trust it; renew or replace the CA",
+            Utc(validity.not_after)
+        )
+    }
+
     /// Returns a warning if a revocation list affects this anchor.
     pub(crate) fn warning(&self) -> Option<String> {
-        let AnchorInfo { fingerprint, subject, status } = self;
+        let AnchorInfo { fingerprint, subject, status, .. } = self;
         match status {
             AnchorStatus::Trusted => None,
             AnchorStatus::UnverifiedRevocation => Some(format!(
@@ -72,7 +99,8 @@ impl AnchorInfo {
                  number is on a revocation list, because that list cannot be verified with the key \
                  that issued the certificate; to revoke it, publish a valid list from that key"
             )),
-            // Issuers drop expired certificates from their lists, which would restore the trust.
+            // Issuers drop expired certificates from their lists, which would restore the trust in
+            // the CAs below them.
             AnchorStatus::Revoked => Some(format!(
                 "the CA certificate {subject} ({fingerprint}) is ignored, because it or a CA above \
                  it is revoked; remove it from the trusted CAs"

@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::hash::Hash;
@@ -17,6 +17,7 @@ use webpki::{
 };
 
 use crate::error::TlsError;
+use crate::secret;
 use crate::settings::Settings;
 use crate::verify::anchors::{self, AnchorInfo, AnchorStatus};
 use crate::verify::identity::PeerRole;
@@ -50,6 +51,9 @@ pub(crate) struct ChainVerifier {
     pub(crate) anchors: Vec<TrustAnchor<'static>>,
     /// The name and status of each anchor, in the same order.
     pub(crate) anchor_infos: Vec<AnchorInfo>,
+    /// The fingerprint of the anchor of this node's own chain. It stays trusted after its expiry, or
+    /// the whole cluster would fail in the same second.
+    pub(crate) own_anchor: Option<String>,
     pub(crate) lists: RevocationLists,
     /// Whether to reject issuers without a revocation list.
     pub(crate) crl_required: bool,
@@ -57,6 +61,26 @@ pub(crate) struct ChainVerifier {
     /// Cached results. They depend on the other fields, which must therefore not change after the
     /// first verification.
     known: KnownChains,
+}
+
+/// The anchor to which a chain leads.
+pub(crate) struct Origin<'a> {
+    pub(crate) anchor: &'a AnchorInfo,
+    /// The validity that ends first on the way there.
+    pub(crate) validity: Validity,
+}
+
+impl Origin<'_> {
+    fn not_after(&self) -> SystemTime {
+        self.validity.not_after.min(self.anchor.validity.not_after)
+    }
+}
+
+/// The times at which the parts of a path must be valid.
+#[derive(Clone, Copy)]
+struct Times {
+    chain: UnixTime,
+    anchor: UnixTime,
 }
 
 impl ChainVerifier {
@@ -67,10 +91,12 @@ impl ChainVerifier {
         for ca in cas {
             let anchor = webpki::anchor_from_trusted_cert(ca)
                 .map_err(|error| TlsError::bad_certificate("a trusted CA", reason(&error)))?;
+            let unlimited = Validity { not_before: UNIX_EPOCH, not_after: secret::never() };
             anchors.push(anchor.to_owned());
             anchor_infos.push(AnchorInfo {
                 fingerprint: fingerprint(settings.suite.common.hash_provider, ca),
                 subject: subject(ca).unwrap_or_default(),
+                validity: Validity::of(ca).unwrap_or(unlimited),
                 status: AnchorStatus::Trusted,
             });
         }
@@ -80,6 +106,7 @@ impl ChainVerifier {
             algorithms: Algorithms::new(&settings.provider),
             anchors,
             anchor_infos,
+            own_anchor: None,
             lists: RevocationLists::default(),
             crl_required: false,
             ignored_revocations: IgnoredRevocations::default(),
@@ -128,13 +155,32 @@ impl ChainVerifier {
 
     /// Looks up an anchor, and returns `None` if it is revoked.
     ///
-    /// A renewed or cross-signed CA has several equal anchors, of which one trusted is enough.
+    /// A renewed or cross-signed CA has several equal anchors, of which the last to expire counts.
     fn trusted_anchor(&self, anchor: &TrustAnchor<'_>) -> Option<&AnchorInfo> {
-        let mut all = self.anchors.iter().zip(&self.anchor_infos);
-        all.find(|(other, info)| *other == anchor && info.is_trusted()).map(|(_, info)| info)
+        let all = self.anchors.iter().zip(&self.anchor_infos);
+        all.filter(|(other, info)| *other == anchor && info.is_trusted())
+            .map(|(_, info)| info)
+            .min_by_key(|info| Reverse(info.validity.not_after))
     }
 
-    /// Verifies a chain, and returns when the first of its certificates expires.
+    /// Returns until when an anchor is trusted, or an error if it is revoked.
+    fn trusted_until(&self, anchor: &TrustAnchor<'_>) -> Result<SystemTime, Error> {
+        let info = self.trusted_anchor(anchor).ok_or(Error::CertRevoked)?;
+        Ok(if self.is_own(info) { secret::never() } else { info.validity.not_after })
+    }
+
+    fn is_own(&self, anchor: &AnchorInfo) -> bool {
+        self.own_anchor.as_ref() == Some(&anchor.fingerprint)
+    }
+
+    /// Returns a warning for each anchor that is ignored because it has expired.
+    pub(crate) fn expiry_warnings(&self, now: SystemTime) -> impl Iterator<Item = String> {
+        (self.anchor_infos.iter())
+            .filter(|anchor| anchor.is_trusted() && !self.is_own(anchor))
+            .filter_map(move |anchor| anchor.expiry_warning(now))
+    }
+
+    /// Verifies a chain, and returns when the first of its certificates, or its anchor, expires.
     pub(crate) fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -169,8 +215,9 @@ impl ChainVerifier {
         now: UnixTime,
     ) -> Result<SystemTime, Error> {
         let end_entity = EndEntityCert::try_from(end_entity)?;
+        let times = Times { chain: now, anchor: now };
         let find_path = |lists: &[&CertRevocationList<'_>]| {
-            self.path(&end_entity, intermediates, role, now, self.revocation_options(lists))
+            self.path(&end_entity, intermediates, role, times, self.revocation_options(lists))
         };
 
         let lists = if self.lists.depend_on_path() {
@@ -189,7 +236,7 @@ impl ChainVerifier {
 
         let path = find_path(&lists)?;
         self.ignored_revocations.check(&path, &self.lists, &self.provider);
-        first_expiry(&path)
+        Ok(first_expiry(&path)?.min(self.trusted_until(path.anchor())?))
     }
 
     /// Returns the options with which webpki checks these lists, or `None` if there are no lists.
@@ -206,10 +253,21 @@ impl ChainVerifier {
         Some(builder.with_status_policy(policy).build())
     }
 
-    /// Returns the fingerprint of a chain's anchor, and the validity that ends first on its path.
+    /// Returns the origin of this node's chain. Of several, it prefers the one that lasts longer.
     ///
-    /// The chain's certificates may have expired or be revoked, but the anchor must be trusted.
-    pub(crate) fn origin(&self, chain: &[CertificateDer<'_>]) -> Option<(&str, Validity)> {
+    /// The chain's certificates may have expired or be revoked, and the anchor may have expired.
+    /// Call this before setting `own_anchor`.
+    pub(crate) fn origin(&self, chain: &[CertificateDer<'_>]) -> Option<Origin<'_>> {
+        let longer_lasting = |origin: &Origin<'_>| {
+            let after_expiry = origin.anchor.validity.not_after + Duration::from_secs(1);
+            self.origin_at(chain, after_expiry).filter(|next| next.not_after() > origin.not_after())
+        };
+
+        std::iter::successors(self.origin_at(chain, UNIX_EPOCH), longer_lasting).last()
+    }
+
+    /// Returns a chain's origin among the anchors that have not expired at this time.
+    fn origin_at(&self, chain: &[CertificateDer<'_>], time: SystemTime) -> Option<Origin<'_>> {
         let (end_entity, intermediates) = chain.split_first()?;
         let end_entity = EndEntityCert::try_from(end_entity).ok()?;
 
@@ -218,9 +276,10 @@ impl ChainVerifier {
         let mut ends: Vec<Validity> = chain.iter().filter_map(|der| Validity::of(der)).collect();
         ends.sort_by_key(|validity| Reverse(validity.not_after));
         ends.into_iter().find_map(|validity| {
-            let end = unix_time(validity.not_after);
-            let path = self.path(&end_entity, intermediates, PeerRole::Dialler, end, None).ok()?;
-            Some((&*self.trusted_anchor(path.anchor())?.fingerprint, validity))
+            let times = Times { chain: unix_time(validity.not_after), anchor: unix_time(time) };
+            let path =
+                self.path(&end_entity, intermediates, PeerRole::Dialler, times, None).ok()?;
+            Some(Origin { anchor: self.trusted_anchor(path.anchor())?, validity })
         })
     }
 
@@ -232,7 +291,7 @@ impl ChainVerifier {
         end_entity: &'a EndEntityCert<'a>,
         intermediates: &'a [CertificateDer<'a>],
         role: PeerRole,
-        now: UnixTime,
+        times: Times,
         revocation: Option<RevocationOptions<'_>>,
     ) -> Result<VerifiedPath<'a>, Error> {
         if intermediates.len() > MAX_INTERMEDIATES {
@@ -240,19 +299,24 @@ impl ChainVerifier {
         }
 
         // If this fails, webpki goes on to look for another path.
-        let check_revocation = |path: &VerifiedPath<'_>| {
-            let is_revoked = self.trusted_anchor(path.anchor()).is_none()
-                || (revocation.is_some() && self.lists.revokes(path, &self.provider));
-            if is_revoked { Err(Error::CertRevoked) } else { Ok(()) }
+        let check_trust = |path: &VerifiedPath<'_>| {
+            let not_after = unix_time(self.trusted_until(path.anchor())?);
+            if revocation.is_some() && self.lists.revokes(path, &self.provider) {
+                Err(Error::CertRevoked)
+            } else if times.anchor > not_after {
+                Err(Error::CertExpired { time: times.anchor, not_after })
+            } else {
+                Ok(())
+            }
         };
         end_entity.verify_for_usage(
             &self.algorithms.all(),
             &self.anchors,
             intermediates,
-            now,
+            times.chain,
             usage(role),
             revocation,
-            Some(&check_revocation),
+            Some(&check_trust),
         )
     }
 }

@@ -9,7 +9,7 @@ use chitchat_tls::{
 };
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::common::{Handshake, ca, days_ago, now};
+use crate::common::{Handshake, ca, days_ago, in_days, now};
 
 /// A name and a key, for which any number of certificates can be issued.
 struct Party {
@@ -233,13 +233,97 @@ fn a_list_from_outside_the_ca_file_revokes_no_ca_and_causes_a_warning() {
 }
 
 #[test]
-fn a_ca_in_the_ca_file_may_expire_and_needs_no_list_from_its_issuer() {
+fn a_ca_in_the_ca_file_needs_no_list_from_its_issuer() {
     let root = ca();
-    let west = root.intermediate(CaOptions::default().validity(days_ago(9), days_ago(2))).unwrap();
+    let west = below(&root);
     let list = west.revoke(&[]).unwrap();
     let material = material(&west.issue("us").unwrap(), &[&root, &west], &[&list]);
     let config = TlsConfig::builder().der(material).crl_required(true).build().unwrap();
     assert!(accepts(&config.bind("c", "us").unwrap(), &west.issue("peer").unwrap()));
+}
+
+fn expired() -> CaOptions {
+    CaOptions::default().validity(days_ago(9), days_ago(2))
+}
+
+#[test]
+fn an_expired_ca_in_the_ca_file_is_ignored() {
+    let root = ca();
+    let old_root = ClusterCa::generate_with("c", expired()).unwrap();
+    // Its issuer's list no longer has to name it.
+    let once_revoked = root.intermediate(expired()).unwrap();
+
+    for old in [old_root, once_revoked] {
+        let config = config(&[&root, &old], &[&root.revoke(&[]).unwrap()]);
+        let us = config.bind("c", "us").unwrap();
+        let certificate = old.issue("peer").unwrap();
+        assert_eq!(us.authorize_client(certificate.chain()).unwrap_err().kind(), "expired");
+        assert_eq!(us.authorize_client(&certificate.chain()[..1]).unwrap_err().kind(), "expired");
+        assert_one_warning(&config, "is ignored, because it expired at");
+
+        let peer = TlsConfig::builder().der(material(&certificate, &[&root, &old], &[]));
+        let peer = peer.build().unwrap().bind("c", "peer").unwrap();
+        assert!(Handshake::between(&peer, &us).server.is_err());
+        assert!(Handshake::between(&us, &peer).client.is_err());
+
+        let credential = peer.notary().unwrap().issue(b"claim").unwrap();
+        let admitted = us.notary().unwrap().admit("peer", b"claim", &credential, Duration::ZERO);
+        assert!(matches!(admitted, Err(NotaryError::Untrusted { .. })));
+    }
+}
+
+#[test]
+fn an_accepted_peer_is_rejected_from_the_second_after_its_ca_expires() {
+    let options = CaOptions::default().validity(days_ago(9), in_days(2));
+    let old = ClusterCa::generate_with("c", options).unwrap();
+    let us = config(&[&ca(), &old], &[]).bind("c", "us").unwrap().current();
+    let peer = old.issue("peer").unwrap();
+    let authorize = |at| us.authorize(peer.chain(), PeerRole::Dialler, at, None);
+
+    // Open connections are verified again after this time.
+    let end = authorize(now()).unwrap().not_after;
+    assert!((in_days(1)..in_days(3)).contains(&end));
+
+    assert!(authorize(end).is_ok());
+    assert_eq!(authorize(end + Duration::from_secs(1)).unwrap_err().kind(), "expired");
+}
+
+#[test]
+fn a_nodes_own_ca_stays_trusted_after_its_expiry_and_is_reported() {
+    let root = ca();
+    let old_root = ClusterCa::generate_with("c", expired()).unwrap();
+
+    for own in [old_root, root.intermediate(expired()).unwrap()] {
+        let file = [&own, &root];
+        let certificate = own.issue("us").unwrap();
+        let config = TlsConfig::builder().der(material(&certificate, &file, &[])).build().unwrap();
+        let us = config.bind("c", "us").unwrap();
+        assert!(accepts(&us, &own.issue("peer").unwrap()));
+        assert!(config.not_after() < days_ago(1) && us.current().not_after() < days_ago(1));
+        assert_one_warning(&config, "renew or replace the CA");
+
+        config.update(material(&certificate, &[&own, &root, &ca()], &[])).unwrap();
+        config.update(material(&root.issue("us").unwrap(), &file, &[])).unwrap();
+        assert!(us.authorize_client(own.issue("peer").unwrap().chain()).is_err());
+    }
+}
+
+#[test]
+fn a_renewed_ca_outlasts_its_expired_certificate() {
+    let [root, mut west] = ["root", "west"].map(Party::new);
+    let renewed = west.signed_by(&root, 2);
+    west.params.not_after = days_ago(2).into();
+    let old = west.signed_by(&root, 3);
+    let root = root.self_signed();
+    assert_eq!(accepted([&root, &old, &renewed], &[]), [true; 3]);
+
+    // Only the chain has the renewed certificate.
+    let own = renewed.issue("us").unwrap();
+    let chain = vec![own.chain()[0].clone(), renewed.certificate().clone()];
+    let file = vec![old.certificate().clone(), root.certificate().clone()];
+    let material = TlsMaterial::new(file, chain, own.private_key());
+    let config = TlsConfig::builder().der(material).build().unwrap();
+    config.bind("c", "us").unwrap();
     assert!(config.not_after() > now());
 }
 
