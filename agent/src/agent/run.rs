@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus};
 use chitchat_admin::Admin;
@@ -65,6 +65,15 @@ impl Signals {
             _ = self.interrupt.recv() => {}
         }
     }
+}
+
+/// Waits for a Ctrl-C that is meant to cut a leave short.
+///
+/// A wrapper that forwards a signal to the agent, in the same process group, makes it arrive twice.
+/// Supervisors may also repeat SIGTERM, and use SIGKILL when their time is up.
+async fn second_interrupt(mut interrupt: impl AsyncFnMut() -> Option<()>) {
+    let earliest = tokio::time::Instant::now() + Duration::from_secs(1);
+    while interrupt().await.is_some() && tokio::time::Instant::now() < earliest {}
 }
 
 /// Why the node stops.
@@ -169,7 +178,7 @@ pub(super) async fn run(
             let action = running.reloader.in_effect.borrow().on_sigterm;
             tokio::select! {
                 stopped = running.stop(action) => stopped,
-                () = signals.end() => {
+                () = second_interrupt(async || signals.interrupt.recv().await) => {
                     tracing::warn!("second signal: stopping now; others may mark this node dead");
                     Ok(())
                 }
@@ -348,5 +357,23 @@ impl Running {
         }
 
         self.node.shutdown().await.map_err(Failure::failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn interrupts_within_the_first_second_do_not_cut_a_leave_short() {
+        let mut received = 0;
+        second_interrupt(async || {
+            tokio::time::sleep(Duration::from_millis(400)).await;
+            received += 1;
+            Some(())
+        })
+        .await;
+
+        assert_eq!(received, 3);
     }
 }

@@ -1,9 +1,9 @@
-//! The exit code of `chitchat leave`.
+//! The exit code of `chitchat leave`, and signals during a leave.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use chitchat_test_support::wait::accept;
+use chitchat_test_support::wait::{accept, block_until};
 use serde_json::{Value, json};
 
 use crate::agent::{Agent, detecting};
@@ -46,4 +46,40 @@ fn an_unconfirmed_leave_fails_but_the_agent_exits_with_success() {
 
     assert!(error.contains("no peer confirmed"), "{error}");
     assert_eq!(agent.process.wait(), Some(0));
+}
+
+/// Returns a paused peer, and an agent whose leave after this signal is waiting for it.
+fn waiting_leave(signal: &str) -> (Agent, Agent) {
+    let peer = Agent::start("peer", &[]);
+    let agent = Agent::start("a", &["--seeds", peer.addr()]);
+    agent.until_alive(2);
+    peer.process.signal("STOP");
+
+    agent.process.signal(signal);
+    block_until("the leave has begun", || agent.get("/v1/nodes").contains(r#""status":"left""#));
+    (peer, agent)
+}
+
+#[test]
+fn a_second_sigterm_does_not_cut_a_leave_short() {
+    let (peer, mut agent) = waiting_leave("TERM");
+
+    agent.process.signal("TERM");
+    assert!(agent.get("/v1/nodes").contains("peer"), "it still runs");
+    peer.process.signal("CONT");
+
+    assert!(agent.process.log_line("left the cluster").contains("confirmed=1"));
+    assert_eq!(agent.process.wait(), Some(0));
+}
+
+#[test]
+fn a_second_ctrl_c_cuts_a_leave_short() {
+    let (_peer, mut agent) = waiting_leave("INT");
+
+    block_until("the agent stops", || {
+        agent.process.signal("INT");
+        !agent.socket().exists()
+    });
+
+    agent.process.log_line("second signal");
 }
