@@ -1,23 +1,24 @@
-//! Decides when a node that is leaving the cluster may stop (rule E2 in
+//! Decides when a node that is leaving or stopping may exit (rule E2 in
 //! docs/internals/algorithm.md).
 //!
-//! A node announces its leave with a final entry in its log. **The leave is complete when nodes
-//! that stay have that entire log**, and can pass it on. The peers that it asks are its
-//! *witnesses*. A witness has *confirmed* once it is missing nothing, and is not leaving itself.
+//! A node announces its *departure* with a final entry in its log, the [`Mark`]. **The departure is
+//! complete when nodes that stay have that entire log**, and can pass it on. The peers that it asks
+//! are its *witnesses*. A witness has *confirmed* once it is missing nothing, and is not departing
+//! itself.
 //!
 //! ```text
-//! leaving node                                                  witness
+//! departing node                                                witness
 //!    ├── the end of my log; "what do you lack of it?" ────────────►│
 //!    │◄──────────────── "nothing"; my own log is at version 7 ─────┤
-//!    │  its log up to version 7 has no leave: it stays, and has confirmed
+//!    │  its log up to version 7 has no mark: it stays, and has confirmed
 //! ```
 //!
-//! A witness may leave a moment after it has confirmed. Every leaving node therefore also makes
-//! sure that its witnesses have the logs of the members that left shortly before it. A node that
-//! leaves right after its start has no members to ask yet, and waits for its seeds.
+//! A witness may depart a moment after it has confirmed. Every departing node therefore also makes
+//! sure that its witnesses have the logs of the members that departed shortly before it. A node
+//! that leaves right after its start has no members to ask yet, and waits for its seeds.
 //!
-//! A node that stops without announcing a leave hands over its log in the same way. Its peers
-//! cannot tell that it stops, so any live one that has the last write counts as a witness.
+//! A stop differs from a leave in one way: peers need its writes, but not its mark. Those that have
+//! acknowledged the writes in ordinary exchanges, its *holders*, therefore shorten the wait.
 //!
 //! [`Departure`] reads a [`Network`], takes replies and the time, and returns the peers to ask. It
 //! sends nothing.
@@ -29,6 +30,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::id::{Incarnation, NodeId};
+use crate::log::Mark;
 use crate::members::{Member, Members};
 use crate::partners::Network;
 use crate::snapshot::NodeStatus;
@@ -37,7 +39,7 @@ use crate::tuning::{
     BOOTSTRAP_WAIT, LEAVE_ROUND_TRIPS, LEAVE_SILENCE, MAX_LEAVE_TIME, RETRANSMISSION_TIMEOUT,
 };
 
-/// With three copies, a leave survives the crash of two of its witnesses.
+/// With three copies, a log survives the crash of two of its witnesses.
 const CONFIRMATIONS_NEEDED: usize = 3;
 
 /// How many peers are asked concurrently.
@@ -48,7 +50,7 @@ const CONCURRENT_REQUESTS: usize = 2 * CONFIRMATIONS_NEEDED;
 
 /// The maximum number of other nodes' logs in a request. This many fit into a message of the
 /// minimum size limit.
-const MAX_RECENT_LEAVERS: usize = 64;
+const MAX_PREDECESSORS: usize = 64;
 
 /// The result of a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -64,16 +66,7 @@ pub struct LeaveOutcome {
     pub needed: usize,
 }
 
-/// What the witnesses have to confirm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Goal {
-    /// They have the entire log, which ends with the leave, and are not leaving themselves.
-    Leave,
-    /// They have the log up to this version. The node stops without announcing a leave.
-    Stop { version: u64 },
-}
-
-/// The progress of the leave with one peer.
+/// The progress of the departure with one peer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Witness {
     priority: Priority,
@@ -96,24 +89,26 @@ enum Priority {
     AskedAt(Timestamp),
 }
 
-/// A leave, from its announcement to its outcome.
+/// A leave or a stop, from its announcement to its outcome.
 ///
 /// The outcome never changes once it is set.
 #[derive(Clone, Debug)]
 pub(crate) struct Departure {
-    goal: Goal,
+    mark: Mark,
     /// This node's gossip interval.
     interval: Duration,
-    /// When the leave times out, even if it is making progress.
+    /// When the departure times out, even if it is making progress.
     ends_at: Timestamp,
     announced_at: Timestamp,
     /// When a peer that had not confirmed last answered, or `announced_at` if none has.
     answered_at: Timestamp,
     next_ask_at: Timestamp,
     witnesses: BTreeMap<NodeId, Witness>,
-    /// Members that left shortly before this node, and may have counted on it to pass their logs
-    /// on.
-    recent_leavers: Vec<NodeId>,
+    /// The peers that had acknowledged all writes before a stop.
+    holders: Vec<(NodeId, Incarnation)>,
+    /// Members that departed shortly before this node, and may have counted on it to pass their
+    /// logs on.
+    predecessors: Vec<NodeId>,
     outcome: Option<LeaveOutcome>,
 }
 
@@ -128,7 +123,7 @@ struct Tally<'a> {
     unconfirmed: Vec<(&'a NodeId, &'a Member)>,
 }
 
-/// The facts about this node that decide how long its leave waits.
+/// The facts about this node that decide how long its departure waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Situation {
     /// It has not joined yet, so it waits for its seeds.
@@ -139,7 +134,7 @@ pub(crate) struct Situation {
     pub(crate) usual_round_trip: Duration,
 }
 
-/// What the node should do next for its leave.
+/// What the node should do next for its departure.
 #[derive(Debug)]
 pub(crate) struct Step {
     /// The peers to which it should send a request now.
@@ -149,46 +144,58 @@ pub(crate) struct Step {
 }
 
 impl Departure {
+    /// Starts a departure. `version` is that of this node's log, before the mark.
     pub(crate) fn new(
-        goal: Goal,
+        mark: Mark,
+        version: u64,
         members: &Members,
         interval: Duration,
         now: Timestamp,
     ) -> Departure {
-        let mut recent_leavers: Vec<_> = members
-            .gossiped()
-            .filter(|(_, member)| member.has_left() && member.changed_at > now - MAX_LEAVE_TIME)
-            .map(|(node_id, member)| (Reverse(member.changed_at), node_id.clone()))
+        let predecessors = predecessors(members, now);
+
+        // An acknowledgement says nothing about a leave, or about the logs of others.
+        let is_acknowledgement_enough = mark == Mark::Stopped && predecessors.is_empty();
+        let holders: Vec<_> = members
+            .iter()
+            .filter(|(_, member)| is_acknowledgement_enough && stays(member))
+            .filter(|(_, member)| member.contact.acknowledged >= version)
             .collect();
-        recent_leavers.sort_unstable();
-        recent_leavers.truncate(MAX_RECENT_LEAVERS);
+
+        // If such a holder had been departing, it would be gone by now.
+        let has_old_holder =
+            holders.iter().any(|(_, member)| member.contact.acknowledged_at < now - MAX_LEAVE_TIME);
+        let is_over = has_old_holder || (mark == Mark::Stopped && members.len() == 0);
 
         Departure {
-            goal,
+            mark,
             interval,
             ends_at: now + MAX_LEAVE_TIME,
             announced_at: now,
             answered_at: now,
             next_ask_at: now,
             witnesses: BTreeMap::new(),
-            recent_leavers: recent_leavers.into_iter().map(|(_, node_id)| node_id).collect(),
-            outcome: None,
+            holders: (holders.into_iter())
+                .map(|(peer, member)| (peer.clone(), member.incarnation))
+                .collect(),
+            predecessors,
+            outcome: is_over.then_some(LeaveOutcome { confirmed: 0, needed: 0 }),
         }
     }
 
-    /// Discards all confirmations, because the goal refers to a log that no peer has yet.
+    /// Discards all confirmations, because this node has a new incarnation, whose log no peer has.
     ///
-    /// That happens again if the node changes its incarnation. The overall timeout keeps running.
-    pub(crate) fn restart(&mut self, goal: Goal, now: Timestamp) {
-        self.goal = goal;
+    /// The overall timeout keeps running.
+    pub(crate) fn restart(&mut self, now: Timestamp) {
         self.witnesses.clear();
+        self.holders.clear();
         self.announced_at = now;
         self.answered_at = now;
         self.next_ask_at = now;
     }
 
-    pub(crate) fn is_announced(&self) -> bool {
-        self.goal == Goal::Leave
+    pub(crate) fn mark(&self) -> Mark {
+        self.mark
     }
 
     pub(crate) fn outcome(&self) -> Option<LeaveOutcome> {
@@ -196,8 +203,8 @@ impl Departure {
     }
 
     /// Returns the owners of the other logs that a witness must have.
-    pub(crate) fn recent_leavers(&self) -> &[NodeId] {
-        &self.recent_leavers
+    pub(crate) fn predecessors(&self) -> &[NodeId] {
+        &self.predecessors
     }
 
     /// Records that a peer has replied to any request, or is requesting a large log.
@@ -219,7 +226,7 @@ impl Departure {
         witness.answered_by = Some(member.incarnation);
         witness.silent_since = Some(now);
 
-        if !member.has_left() && !self.has_confirmed(peer, member) {
+        if !member.is_departing() && !self.has_confirmed(peer, member) {
             self.answered_at = now;
         }
     }
@@ -243,24 +250,28 @@ impl Departure {
         self.witnesses.get(peer).copied().unwrap_or_default()
     }
 
-    /// Returns whether a peer has the entire log, and was not leaving itself when it replied.
+    /// Returns whether a peer has the entire log, and was not departing itself when it replied.
     ///
     /// Only the peer's own log shows the latter, so this node must have that log up to the version
     /// in the reply.
     fn has_confirmed(&self, peer: &NodeId, member: &Member) -> bool {
-        if let Goal::Stop { version } = self.goal {
-            return member.is_live() && member.contact.acknowledged >= version;
-        }
-
         let witness = self.witness(peer);
         witness.answered_by == Some(member.incarnation)
             && witness.own_version_when_complete.is_some_and(|version| member.version() >= version)
-            && !member.has_left()
+            && !member.is_departing()
     }
 
-    /// Sets the outcome if the leave is complete or has timed out. Otherwise returns whom to ask.
+    /// Returns whether a peer that had the writes before this node's stop is still staying.
+    fn has_holder(&self, members: &Members) -> bool {
+        self.holders.iter().any(|(peer, incarnation)| {
+            let member = members.get(peer);
+            member.is_some_and(|member| member.incarnation == *incarnation && stays(member))
+        })
+    }
+
+    /// Sets the outcome if the departure is complete or has timed out, or returns whom to ask.
     ///
-    /// The leave waits only for members that `may_answer`.
+    /// It waits only for members that `may_answer`.
     pub(crate) fn poll<'a>(
         &mut self,
         network: impl Network<'a>,
@@ -276,15 +287,16 @@ impl Departure {
         let Situation { is_joining, is_observer, usual_round_trip } = situation;
         let now = network.now();
         let tally = self.tally(network, may_answer);
+        let is_handed_over = tally.confirmed > 0 || self.has_holder(network.members());
 
         // The round-trip time to a seed is unknown, so it gets as long as a new node searches for
         // an existing cluster.
-        let awaits_seeds = self.is_announced() && is_joining && tally.confirmed == 0;
+        let awaits_seeds = is_joining && !is_handed_over;
         let seed_deadline =
             awaits_seeds.then(|| self.answered_at + BOOTSTRAP_WAIT.of(self.interval));
 
         // Giving up on the last live witness would lose writes, and its silence may be an outage.
-        let awaits_first_witness = tally.confirmed == 0 && tally.needed > 0 && !is_observer;
+        let awaits_first_witness = !is_handed_over && tally.needed > 0 && !is_observer;
         let deadline = if awaits_first_witness {
             self.ends_at
         } else {
@@ -292,11 +304,12 @@ impl Departure {
         };
 
         let is_waiting = awaits_seeds || !tally.unconfirmed.is_empty();
-        let is_complete = self.is_announced() && tally.confirmed >= CONFIRMATIONS_NEEDED;
+        let is_complete = tally.confirmed >= CONFIRMATIONS_NEEDED;
         if is_complete || !is_waiting || now >= deadline {
             // A timeout must not look like a success, even if only seeds or dead peers were asked.
             let needed = if is_waiting { tally.needed.max(1) } else { tally.needed };
-            self.outcome = Some(LeaveOutcome { confirmed: tally.confirmed, needed });
+            let confirmed = tally.confirmed.max(usize::from(is_handed_over));
+            self.outcome = Some(LeaveOutcome { confirmed, needed });
             return finished;
         }
 
@@ -317,24 +330,18 @@ impl Departure {
         let (confirmed, mut unconfirmed): (Vec<_>, Vec<_>) = network
             .members()
             .iter()
-            .filter(|(_, member)| !member.has_left() && network.is_within_reach(member))
+            .filter(|(_, member)| !member.is_departing() && network.is_within_reach(member))
             .partition(|(peer, member)| self.has_confirmed(peer, member));
 
         let is_expected = |member: &Member| member.is_live() && may_answer(member);
         let expected = unconfirmed.iter().filter(|(_, member)| is_expected(member)).count();
         let needed = (confirmed.len() + expected).min(CONFIRMATIONS_NEEDED);
 
-        if needed == 0 && self.is_announced() {
+        if needed == 0 {
             // Without any live peer, ask the dead ones, because a partition may just have healed.
             unconfirmed.retain(|(_, member)| member.status != NodeStatus::ScheduledForDeletion);
         } else {
             unconfirmed.retain(|(_, member)| is_expected(member));
-        }
-
-        // Those that have confirmed a stop may all be stopping too, so let the others finish that
-        // have been asked, or are fetching the log.
-        if !self.is_announced() && confirmed.len() >= CONFIRMATIONS_NEEDED {
-            unconfirmed.retain(|(peer, _)| self.witnesses.contains_key(*peer));
         }
 
         Tally { confirmed: confirmed.len(), needed, unconfirmed }
@@ -342,7 +349,7 @@ impl Departure {
 
     /// Returns how long to wait before asking again.
     ///
-    /// Waiting for as long as the leave has already taken doubles the backoff each time, from two
+    /// Waiting for as long as the departure has already taken doubles the backoff each time, from two
     /// round trips up to half an interval.
     fn backoff(&self, usual_round_trip: Duration, now: Timestamp) -> Duration {
         let min_backoff = (usual_round_trip * 2).max(self.interval / 16);
@@ -385,10 +392,7 @@ impl Departure {
             timer_start = timer_start.min(silent_since);
         }
 
-        // In a stop, a silent witness has often just stopped too, because it cannot announce that.
-        let min_timeout =
-            if self.is_announced() { LEAVE_SILENCE.of(self.interval) } else { Duration::ZERO };
-        let timeout = (round_trip * LEAVE_ROUND_TRIPS).max(min_timeout);
+        let timeout = (round_trip * LEAVE_ROUND_TRIPS).max(LEAVE_SILENCE.of(self.interval));
         let deadline = timer_start + timeout;
 
         // A peer that has answered may be fetching the log, and waiting for a lost packet.
@@ -417,4 +421,21 @@ impl Departure {
 
         ranked.into_iter().map(|(.., peer)| peer.clone()).collect()
     }
+}
+
+/// Returns whether a member is alive, and has not announced a departure.
+fn stays(member: &Member) -> bool {
+    member.is_live() && !member.is_departing()
+}
+
+/// Returns the departed members whose logs may not have reached a node that stays, latest first.
+fn predecessors(members: &Members, now: Timestamp) -> Vec<NodeId> {
+    let mut recent: Vec<_> = members
+        .gossiped()
+        .filter(|(_, member)| member.is_marked() && member.written_at > now - MAX_LEAVE_TIME)
+        .map(|(node_id, member)| (Reverse(member.changed_at), node_id.clone()))
+        .collect();
+    recent.sort_unstable();
+
+    recent.into_iter().take(MAX_PREDECESSORS).map(|(_, node_id)| node_id).collect()
 }

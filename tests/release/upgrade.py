@@ -7,6 +7,8 @@ keys that the other one has stored, and the broadcasts in its file of `watch --r
 
 The other nodes keep writing while one restarts. The first to be upgraded has only released seeds,
 and the first to be rolled back only upgraded ones. No node may be marked dead, or log a warning.
+
+A node that stops without a leave must hand its last write to the other build, and be reported as dead.
 """
 
 import argparse
@@ -135,6 +137,46 @@ def remember_across_builds(released: Path, current: Path) -> None:
     print("each build skips the broadcasts that the other one has handled", flush=True)
 
 
+def status_of(cluster: Cluster, observer: str, name: str) -> tuple[str, str | None]:
+    """The status of a member, and the value of its key `result`."""
+    members = cluster.request(observer, "/v1/nodes")["nodes"]
+    member = next(member for member in members if member["node_id"] == name)
+    return member["status"], member["keys"].get("result")
+
+
+def stop_beside(collector: Path, jobs: dict[str, Path]) -> None:
+    """Lets jobs write a large value, and stop together without a leave."""
+    result = base64.b64encode(random.Random(0).randbytes(200_000)).decode()
+    with temporary_cluster() as cluster:
+        cluster.issue(collector, *NAMES)
+        cluster.start(collector, "a")
+        for name, build in jobs.items():
+            cluster.start(build, name, "--on-sigterm", "stop")
+        until(
+            "all have joined",
+            lambda: all(len(cluster.live_keys(name)) == len(NAMES) for name in NAMES),
+        )
+
+        for name in jobs:
+            cluster.request(name, "/v1/keys", {"set": {"result": result}})
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(cluster.stop, jobs))
+
+        until(
+            "the jobs are dead, and their results have arrived",
+            lambda: all(status_of(cluster, "a", name) == ("dead", result) for name in jobs),
+        )
+        for name in jobs:
+            if "no peer has confirmed" in (cluster.folder / f"{name}.log").read_text():
+                raise RuntimeError(f"{name} has warned about its last writes")
+
+
+def stop_across_builds(released: Path, current: Path) -> None:
+    stop_beside(released, {"b": current, "c": current})
+    stop_beside(current, {"b": released, "c": current})
+    print("each build receives the last writes of the other one's stop", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("released", type=Path, help="the released agent")
@@ -144,6 +186,7 @@ def main() -> None:
     for transport in [args.transport] if args.transport else LARGE:
         upgrade_and_back(args.released.resolve(), args.current.resolve(), transport)
     remember_across_builds(args.released.resolve(), args.current.resolve())
+    stop_across_builds(args.released.resolve(), args.current.resolve())
 
 
 if __name__ == "__main__":

@@ -732,9 +732,10 @@ impl ChitchatHandle {
 
     /// Stops the node and closes its transport.
     ///
-    /// If a peer is alive but none is known to have the last write, the node first keeps running
-    /// until it has handed that write over, for at most 15 s. Further writes are rejected. It does
-    /// not wait again after a [`leave`](Self::leave), without which peers report it as failed.
+    /// The node first hands its last writes to peers that are staying, as in a
+    /// [`leave`](Self::leave), for at most 15 s. If it has not written lately, it stops immediately.
+    /// Further writes are rejected. It does not wait again after a leave, without which peers report
+    /// it as failed.
     ///
     /// If the time runs out or all peers are marked dead, it logs a warning and returns `Ok`.
     ///

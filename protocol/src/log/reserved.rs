@@ -19,10 +19,36 @@ pub(crate) const KEY_PROTOCOL: &str = "\0wire";
 pub(crate) const KEY_INTERVAL: &str = "\0interval";
 /// The expiry and issuer of the node's certificate, and the CAs that the node trusts.
 pub(crate) const KEY_CERTIFICATE: &str = "\0certificate";
-/// [`STATUS_LEFT`], once the node has left.
+/// The node's [`Mark`], once it has begun to depart.
 pub(crate) const KEY_STATUS: &str = "\0status";
 /// The value of [`KEY_STATUS`] for a node that has left.
 pub(crate) const STATUS_LEFT: &str = "left";
+/// The value of [`KEY_STATUS`] for a node that stops without a leave.
+const STATUS_STOPPED: &str = "stopped";
+
+/// How a node departs: the value of [`KEY_STATUS`], with which its log ends (rule E2).
+///
+/// A leave can follow a stop, but not the reverse, so the greater mark applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mark {
+    /// Peers report the node as failed once it is gone.
+    Stopped,
+    /// Peers report that it has left.
+    Left,
+}
+
+impl Mark {
+    pub(crate) fn from_text(text: &str) -> Option<Mark> {
+        [Mark::Stopped, Mark::Left].into_iter().find(|mark| mark.as_str() == text)
+    }
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Mark::Stopped => STATUS_STOPPED,
+            Mark::Left => STATUS_LEFT,
+        }
+    }
+}
 
 /// Prefix of the keys of [`ForgetRequest`](crate::log::ForgetRequest)s; the node id follows.
 pub(crate) const KEY_FORGET: &str = "\0forget/";

@@ -1,14 +1,14 @@
-//! Sends the messages of a graceful [leave](crate::departure), and records the replies (rule E2).
+//! Sends the messages of a [departure](crate::departure), and records the replies (rule E2).
 //!
-//! A leaving node writes a reserved key to its log. It then sends the tail of the log to a few
+//! A node that leaves or stops writes a mark to its log. It then sends the tail of the log to a few
 //! peers, its *witnesses*, until enough of them confirm that they have all of it.
 
 use rand::RngExt;
 
-use crate::departure::{Departure, Goal, LeaveOutcome, Situation};
+use crate::departure::{Departure, LeaveOutcome, Situation};
 use crate::digest::LogState;
 use crate::id::NodeId;
-use crate::log::{KEY_STATUS, STATUS_LEFT};
+use crate::log::{KEY_STATUS, Mark};
 use crate::members::Member;
 use crate::message::GossipKind;
 use crate::node::Node;
@@ -38,9 +38,7 @@ impl Node {
     pub fn leave(&mut self, now: Timestamp) {
         self.advance(now);
         if !self.has_announced_leave() {
-            let interval = self.config.gossip_interval;
-            self.leaving = Some(Departure::new(Goal::Leave, &self.members, interval, self.now));
-            self.restart_leave();
+            self.depart(Mark::Left);
         }
     }
 
@@ -48,38 +46,46 @@ impl Node {
     ///
     /// Once there is a result, you can drop the node.
     pub fn leave_outcome(&self) -> Option<LeaveOutcome> {
-        self.leaving.as_ref().filter(|leave| leave.is_announced())?.outcome()
+        self.leaving.as_ref().filter(|departure| departure.mark() == Mark::Left)?.outcome()
     }
 
     pub(in crate::node) fn has_announced_leave(&self) -> bool {
-        self.leaving.as_ref().is_some_and(Departure::is_announced)
+        self.leaving.as_ref().is_some_and(|departure| departure.mark() == Mark::Left)
     }
 
-    /// If this node is leaving or stopping, hands over the log of its current incarnation.
-    pub(in crate::node) fn restart_leave(&mut self) {
-        let Some(leave) = &mut self.leaving else { return };
-        if !leave.is_announced() {
-            leave.restart(Goal::Stop { version: self.own.log.version() }, self.now);
-            return self.continue_leave();
-        }
+    pub(super) fn depart(&mut self, mark: Mark) {
+        let version = self.own.log.version();
+        let interval = self.config.gossip_interval;
+        self.leaving = Some(Departure::new(mark, version, &self.members, interval, self.now));
+        self.announce_departure(mark);
+    }
 
-        leave.restart(Goal::Leave, self.now);
-        self.own.log.set_reserved(KEY_STATUS, STATUS_LEFT, self.now);
+    /// If this node is departing, hands over the log of its new incarnation.
+    pub(in crate::node) fn restart_leave(&mut self) {
+        let Some(departure) = &mut self.leaving else { return };
+        departure.restart(self.now);
+
+        let mark = departure.mark();
+        self.announce_departure(mark);
+    }
+
+    fn announce_departure(&mut self, mark: Mark) {
+        self.own.log.set_reserved(KEY_STATUS, mark.as_str(), self.now);
         self.out.dirty.insert(self.config.node_id.clone());
         self.continue_leave();
-        self.push_leave();
+        self.push_mark();
     }
 
-    /// Pushes the log's last entry, the leave, to all peers that were recently in direct contact.
+    /// Pushes the log's last entry, the mark, to all peers that were recently in direct contact.
     ///
-    /// Only they can mistake this node's closed port for a crash (rule R2), and a large write may
-    /// keep them from receiving the entire log in time.
-    fn push_leave(&mut self) {
+    /// They could count on this node as a holder of their writes, or mistake its closed port after a
+    /// leave for a crash (rule R2). A large write may keep them from receiving the entire log in time.
+    fn push_mark(&mut self) {
         let view = self.view();
-        let before_leave = PeerView::at(self.own.log.version().saturating_sub(1));
+        let before_mark = PeerView::at(self.own.log.version().saturating_sub(1));
         let push = |peer: &NodeId| {
             let target = view.target(peer)?;
-            let tail = view.own_to_send(before_leave)?;
+            let tail = view.own_to_send(before_mark)?;
             let version = view.version_for(Some(peer));
             let budget = self.link.preferred_message_len;
             let push = GossipPlan::new(Role::Push, view.header(0, 0), version, vec![tail], budget);
@@ -94,7 +100,7 @@ impl Node {
         }
     }
 
-    /// Ends the leave, or asks the witnesses that are due.
+    /// Ends the departure, or asks the witnesses that are due.
     pub(in crate::node) fn continue_leave(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
         // A join that has timed out ends with any reply, even one without room for the seed's log.
@@ -123,8 +129,8 @@ impl Node {
         let view = self.view();
         let (Some(target), Some(leave)) = (view.target(peer), &self.leaving) else { return };
 
-        // The digest names this node's log, those of members that have just left, and the witness's
-        // own, which shows whether it is leaving too.
+        // The digest names this node's log, those of its predecessors, and the witness's own, which
+        // shows whether it is departing too.
         let own_id = &self.config.node_id;
         let hash = self.members.hash();
         let version = self.own.log.version();
@@ -133,8 +139,8 @@ impl Node {
             place: set.place_of(own_id).and_then(|place| u32::try_from(place).ok()),
             log: LogState { position: 0, version, progress: None },
         };
-        let others = leave.recent_leavers().iter().filter(|owner| {
-            self.members.get(owner).is_some_and(|member| member.has_left() && member.is_gossiped())
+        let others = leave.predecessors().iter().filter(|owner| {
+            self.members.get(owner).is_some_and(|member| member.is_marked() && member.is_gossiped())
         });
         let others =
             others.chain([peer]).filter_map(|owner| view.requested_log(&set, owner, nonce));
@@ -166,7 +172,7 @@ impl Node {
         self.send(peer, &target, encoded);
     }
 
-    /// During a leave, records whether a message shows that its sender is responsive or up to date.
+    /// During a departure, records whether a message shows that its sender is responsive or complete.
     pub(in crate::node) fn record_witness(&mut self, context: &Context<'_>) {
         let Context { header, gossip, kind, is_validated, .. } = *context;
         let Some(leave) = self.leaving.as_mut().filter(|leave| leave.outcome().is_none()) else {

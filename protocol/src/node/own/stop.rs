@@ -1,10 +1,11 @@
 //! Hands the last writes to a peer before a node stops without a leave (rule E2).
 //!
-//! Ordinary exchanges *acknowledge* how much of this node's log each peer has, so a node that has
-//! not written lately can stop immediately. Any other asks witnesses, as in a [leave](crate::departure).
+//! A stop is a [departure](crate::departure) with its own mark. Ordinary exchanges *acknowledge* how
+//! much of this node's log each peer has, so a node that has not written lately stops immediately.
 
-use crate::departure::{Departure, Goal};
+use crate::departure::Departure;
 use crate::digest::Layout;
+use crate::log::Mark;
 use crate::message::GossipKind;
 use crate::node::Node;
 use crate::node::exchange::Purpose;
@@ -16,33 +17,22 @@ impl Node {
     /// Starts to hand the writes so far to a peer, because this node is about to stop.
     ///
     /// Keep driving the node until [`Node::may_stop`] returns `true`. That is immediately the case
-    /// if a live peer is known to have them, or if there is none, and otherwise takes at most 15 s.
+    /// if the node knows no peer, or if a live peer has had all its writes for 15 s. Otherwise it
+    /// waits as in a [leave](Node::leave), for at most 15 s.
     ///
-    /// Unlike [`Node::leave`], this announces nothing, so peers will report the node as failed.
+    /// A stop cannot be undone, and further calls have no effect. Peers no longer rely on this node
+    /// to pass on their writes, but unlike after a leave, they will report it as failed.
     pub fn prepare_stop(&mut self, now: Timestamp) {
         self.advance(now);
-        if self.leaving.is_none() && self.has_unacknowledged_writes() {
-            let goal = Goal::Stop { version: self.own.log.version() };
-            let interval = self.config.gossip_interval;
-            self.leaving = Some(Departure::new(goal, &self.members, interval, self.now));
-            self.continue_leave();
+        // An observer has nothing to hand over.
+        if self.leaving.is_none() && !self.own.is_observer() {
+            self.depart(Mark::Stopped);
         }
     }
 
-    /// Returns whether the wait that [`Node::prepare_stop`] has started is over.
-    ///
-    /// During a leave, that is once the leave has finished, or a peer has the entire log.
+    /// Returns whether the wait that [`Node::prepare_stop`] or [`Node::leave`] has started is over.
     pub fn may_stop(&self) -> bool {
-        self.leaving.as_ref().is_none_or(|leave| {
-            leave.outcome().is_some() || (leave.is_announced() && !self.has_unacknowledged_writes())
-        })
-    }
-
-    /// Returns whether there are live peers, but none is known to have this node's entire log.
-    fn has_unacknowledged_writes(&self) -> bool {
-        let version = self.announced_version();
-        let mut live = self.members.iter().filter(|(_, member)| member.is_live());
-        self.members.live() > 0 && live.all(|(_, member)| member.contact.acknowledged < version)
+        self.leaving.as_ref().is_none_or(|departure| departure.outcome().is_some())
     }
 
     /// Returns the version up to which peers can get this node's log. An observer sends none of it.
@@ -60,8 +50,10 @@ impl Node {
         if let Some(version) = layout.and_then(|layout| self.acknowledged_by(context, layout))
             && let Some(member) = self.members.get_mut(&sender.node_id)
             && member.incarnation == sender.incarnation
+            && member.contact.acknowledged < version
         {
-            member.contact.acknowledged = member.contact.acknowledged.max(version);
+            member.contact.acknowledged = version;
+            member.contact.acknowledged_at = self.now;
         }
     }
 
@@ -97,9 +89,10 @@ impl Node {
 }
 
 impl Inspector<'_> {
-    /// Returns whether the wait of [`Node::prepare_stop`] has ended without any confirmation.
+    /// Returns whether the wait of [`Node::prepare_stop`] has timed out without any confirmation.
     pub fn has_given_up_last_writes(self) -> bool {
-        let stop = self.node.leaving.as_ref().filter(|leave| !leave.is_announced());
-        stop.and_then(Departure::outcome).is_some_and(|outcome| outcome.confirmed == 0)
+        let stop = self.node.leaving.as_ref().filter(|departure| departure.mark() == Mark::Stopped);
+        stop.and_then(Departure::outcome)
+            .is_some_and(|outcome| outcome.confirmed == 0 && outcome.needed > 0)
     }
 }

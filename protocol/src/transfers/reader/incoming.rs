@@ -31,8 +31,8 @@ pub(crate) struct Incoming {
     pub(super) exceeded: Option<Exceeded>,
     /// Whether any delta has contained the member's leave, even one that could not be applied.
     pub(super) ends_with_leave: bool,
-    /// Whether the member has sent such a delta itself. Any other peer could have forged the entry.
-    pub(super) has_sent_leave: bool,
+    /// Whether the member itself has sent the mark of a leave or a stop. Others could forge it.
+    pub(crate) has_sent_mark: bool,
 }
 
 /// A period in which every received state has failed to match its signed hash (rule K5).

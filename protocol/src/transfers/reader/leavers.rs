@@ -1,4 +1,4 @@
-//! Moves transfers away from peers that are leaving the cluster (rule T3).
+//! Moves transfers away from peers that are leaving or stopping (rule T3).
 //!
 //! Such a peer is about to stop, and its host may never report a closed port. It is therefore
 //! removed from a transfer like a peer that refuses, with two exceptions:
@@ -7,7 +7,7 @@
 //! - It keeps serving a log until a peer that stays has it too, because it may run for much longer.
 
 use crate::id::NodeId;
-use crate::members::Members;
+use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::transfers::{Reader, Transfer};
 
@@ -44,5 +44,5 @@ pub(super) fn remove_leavers(members: &mut Members, owner: &str, now: Timestamp)
 }
 
 fn is_leaving(members: &Members, peer: &str) -> bool {
-    members.get(peer).is_some_and(|member| member.has_left() || member.incoming.has_sent_leave)
+    members.get(peer).is_some_and(Member::is_departing)
 }

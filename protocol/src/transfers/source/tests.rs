@@ -45,7 +45,7 @@ impl<'a> Logs<'a> for &'a Log {
         }
     }
 
-    fn has_left(self, _: &str) -> bool {
+    fn has_departed(self, _: &str) -> bool {
         false
     }
 
