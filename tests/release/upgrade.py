@@ -8,7 +8,7 @@ keys that the other one has stored, and the broadcasts in its file of `watch --r
 The other nodes keep writing while one restarts. The first to be upgraded has only released seeds,
 and the first to be rolled back only upgraded ones. No node may be marked dead, or log a warning.
 
-A node that stops without a leave must hand its last write to the other build, and be reported as dead.
+A node that stops without a leave must hand its last write to the other build, and be marked dead.
 """
 
 import argparse
