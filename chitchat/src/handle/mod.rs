@@ -6,6 +6,7 @@
 mod broadcast;
 pub(crate) mod deferred;
 pub(crate) mod discovery;
+pub(crate) mod own_keys;
 pub(crate) mod readers;
 pub(crate) mod seeds;
 mod synced;

@@ -174,7 +174,12 @@ impl OwnLog {
         self.credential_version = self.version;
     }
 
-    fn check_set(&self, key: &str, value: &str, ttl: Option<Duration>) -> Result<(), WriteError> {
+    pub(crate) fn check_set(
+        &self,
+        key: &str,
+        value: &str,
+        ttl: Option<Duration>,
+    ) -> Result<(), WriteError> {
         self.limits.check_entry(key, value)?;
         if ttl == Some(Duration::ZERO) { Err(WriteError::ZeroTtl) } else { Ok(()) }
     }

@@ -5,9 +5,16 @@ use std::time::Duration;
 use crate::certificate::CertificateInfo;
 use crate::error::WriteError;
 use crate::log::{Batch, Draft, KEY_CERTIFICATE, OwnLog, VersionedValue, Writes};
-use crate::node::Node;
 use crate::node::timers::Timer;
+use crate::node::{Inspector, Node};
 use crate::time::Timestamp;
+
+impl Inspector<'_> {
+    /// Checks a write against the limits that do not depend on the state.
+    pub fn check_entry(self, key: &str, value: &str) -> Result<(), WriteError> {
+        self.node.own.log.check_set(key, value, None)
+    }
+}
 
 impl Node {
     /// Sets one of this node's keys, and removes any time to live that it had.
