@@ -4,21 +4,28 @@ use std::io;
 
 /// Stores the keys that clients of a [control router](crate::Admin::control_router) write.
 pub trait KeyStore: Send + Sync {
-    /// Stores changes of one or several different keys. Keep all or none, also if the process is
-    /// killed. This runs on a thread that may block, and is not cancelled if the client disconnects.
+    /// Stores a group of writes in the given order, in which a key can occur several times. Keep all
+    /// or none, also if the process is killed. This runs on a thread that may block, never
+    /// concurrently with itself, and is not cancelled if a client disconnects.
     ///
-    /// Do what can fail first, then call `apply` once. It changes the node, and returns whether the
-    /// node has accepted the changes. Keep them only then. Hold a lock throughout, so that the store
-    /// and the node see concurrent changes in the same order.
+    /// Once the writes are on the disk, call `apply` once. It changes the node, and returns for each
+    /// write whether the node has accepted it. Undo the others before returning.
     ///
     /// # Errors
     ///
-    /// If the changes cannot be stored. The client gets the message, with status 507.
+    /// If the writes cannot be stored. Do not call `apply` then. All clients of the group get the
+    /// message, with status 507.
     fn write(
         &self,
-        changes: &[(&str, KeyWrite<'_>)],
-        apply: &mut dyn FnMut() -> bool,
-    ) -> io::Result<Persistence>;
+        writes: &[(&str, KeyWrite<'_>)],
+        apply: &mut dyn FnMut() -> Vec<bool>,
+    ) -> io::Result<()>;
+
+    /// Whether a write may change what is stored. If not, it need not wait for the disk. Must not
+    /// block.
+    fn is_affected_by(&self, _key: &str, _write: KeyWrite<'_>) -> bool {
+        true
+    }
 
     /// The error, while the store is known not to work. It becomes a problem in the node's
     /// [condition](crate::api::NodeCondition). Must not block.
@@ -36,22 +43,4 @@ pub enum KeyWrite<'a> {
     Delete,
     /// Sets it with a time to live, or stops holding it. Either replaces a stored value.
     Temporary,
-}
-
-/// Whether the changes that a [`KeyStore`] has applied survive a restart.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Persistence {
-    /// All that should survive has been stored.
-    Stored,
-    /// They are in effect, but could not be stored. The client gets this reason with its result.
-    NotStored(String),
-}
-
-impl Persistence {
-    pub(crate) fn into_reason(self) -> Option<String> {
-        match self {
-            Persistence::Stored => None,
-            Persistence::NotStored(reason) => Some(reason),
-        }
-    }
 }

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use chitchat::{ChitchatHandle, Error};
-use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::duration::format_duration;
+use crate::error_response::ErrorResponse;
 use crate::headers::{HELD_FOR, HOLDER, number};
 
 /// A lease is overdue after this share of its time to live. Holders renew after each third, so that
@@ -32,8 +33,6 @@ pub(crate) struct Holder {
     number: u64,
     /// When it says that it has started, so that the order of holders outlasts this process.
     since: Instant,
-    /// The runtime of its request, which a key store completes on another thread.
-    runtime: Handle,
 }
 
 impl Holder {
@@ -42,7 +41,7 @@ impl Holder {
         let held_for = Duration::from_millis(number(headers, HELD_FOR).unwrap_or(0));
         let now = Instant::now();
         let since = now.checked_sub(held_for).unwrap_or(now);
-        Some(Holder { number: number(headers, HOLDER)?, since, runtime: Handle::current() })
+        Some(Holder { number: number(headers, HOLDER)?, since })
     }
 }
 
@@ -62,6 +61,23 @@ pub(crate) enum Refusal {
         free_in: Duration,
     },
     ByNode(Error),
+}
+
+impl From<Refusal> for ErrorResponse {
+    fn from(refusal: Refusal) -> ErrorResponse {
+        let (key, free_in) = match refusal {
+            Refusal::Held { key, free_in } => (key, free_in),
+            Refusal::ByNode(error) => return error.into(),
+        };
+
+        let seconds = free_in.as_secs() + u64::from(free_in.subsec_nanos() > 0);
+        let error = format!(
+            "the key {key:?} is held by `chitchat hold`; stop that process first, or if it was \
+             killed, try again in {}",
+            format_duration(Duration::from_secs(seconds))
+        );
+        ErrorResponse::new(StatusCode::CONFLICT, error)
+    }
 }
 
 /// The last write of a holder.
@@ -122,7 +138,7 @@ impl Leases {
         let version = if is_held { None } else { self.node.set_with_ttl(key, value, ttl)? };
 
         let hand_over = hand_over_when_overdue(Arc::downgrade(self), key.to_owned(), ttl);
-        lease.timer.spawn_on(hand_over, &holder.runtime);
+        lease.timer.spawn(hand_over);
         leases.insert(id, lease);
         Ok(Outcome { version, is_held })
     }
@@ -145,17 +161,26 @@ impl Leases {
     ) -> Result<T, Refusal> {
         let keys: BTreeSet<&String> = keys.into_iter().collect();
         let mut leases = self.lock();
-        let now = Instant::now();
 
-        if let Some(&key) = keys.iter().find(|key| is_held(&leases, key, now)) {
-            let free_in = of_key(&leases, key).map(|lease| lease.overdue_in(now)).max();
-            return Err(Refusal::Held { key: key.clone(), free_in: free_in.unwrap_or_default() });
-        }
+        check_free(&leases, keys.iter().copied())?;
         let changed = change().map_err(Refusal::ByNode)?;
 
         // A later holder would otherwise hand the key back to an overdue one.
         leases.retain(|(key, _), _| !keys.contains(key));
         Ok(changed)
+    }
+
+    /// Fails if one of the keys is held.
+    pub(crate) fn check_free<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a String>,
+    ) -> Result<(), Refusal> {
+        check_free(&self.lock(), keys)
+    }
+
+    /// Whether the key has a lease, even an overdue one.
+    pub(crate) fn has_holder(&self, key: &str) -> bool {
+        of_key(&self.lock(), key).next().is_some()
     }
 
     /// Gives the key the value of its leading lease, or deletes it if it has none.
@@ -195,6 +220,17 @@ async fn hand_over_when_overdue(shared: Weak<Leases>, key: String, ttl: Duration
         // The holder gets the same error with its next renewal.
         let _ = shared.follow_leader(&leases, &key, now);
     }
+}
+
+fn check_free<'a>(
+    leases: &ByKeyAndHolder,
+    mut keys: impl Iterator<Item = &'a String>,
+) -> Result<(), Refusal> {
+    let now = Instant::now();
+    let Some(key) = keys.find(|key| is_held(leases, key, now)) else { return Ok(()) };
+
+    let free_in = of_key(leases, key).map(|lease| lease.overdue_in(now)).max();
+    Err(Refusal::Held { key: key.clone(), free_in: free_in.unwrap_or_default() })
 }
 
 /// Whether a holder is expected to renew the key.

@@ -25,6 +25,7 @@ mod leases;
 mod openapi;
 mod routes;
 mod serving;
+mod writer;
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ use chitchat::ChitchatHandle;
 
 pub use access::Access;
 use health::Checkup;
-pub use key_store::{KeyStore, KeyWrite, Persistence};
+pub use key_store::{KeyStore, KeyWrite};
 pub use serving::{serve, serve_on_own_thread};
 
 /// For the agent, which is released together with this crate. Not part of the API.
@@ -42,6 +43,27 @@ pub mod __internal {
     pub use crate::access::protect;
     pub use crate::duration::{format_duration, parse_duration};
     pub use crate::headers::{HELD_FOR, HOLDER, MAX_VALUE_LEN};
+
+    /// Lets `apply` write configured keys to the node, in place of what clients have stored. Blocks
+    /// until the store has tried to remove that.
+    pub fn reconfigure<E>(
+        admin: &crate::Admin,
+        keys: &[&str],
+        apply: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let writer = &admin.0.writer;
+        let ((), has_removal) = writer.overtake(keys, apply)?;
+        if has_removal {
+            writer.wait_for_removals();
+        }
+        Ok(())
+    }
+
+    /// Whether a client such as `chitchat hold` provides the key.
+    #[must_use]
+    pub fn has_holder(admin: &crate::Admin, key: &str) -> bool {
+        admin.0.leases.has_holder(key)
+    }
 }
 
 /// Read-only routes that show the members, but no keys.

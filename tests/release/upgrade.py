@@ -4,6 +4,7 @@ After each step, every node writes and deletes, and all must hold exactly the sa
 values cross in both directions, in joins and as writes, and each build relays what the other one
 has signed. The commands of each build talk to the agents of the other. Each build must find the
 keys that the other one has stored, and the broadcasts in its file of `watch --remember`.
+A rollback runs the commands of the manual, which restore the keys from before the upgrade.
 
 The other nodes keep writing while one restarts. The first to be upgraded has only released seeds,
 and the first to be rolled back only upgraded ones. No node may be marked dead, or log a warning.
@@ -15,6 +16,8 @@ import argparse
 import base64
 import json
 import random
+import re
+import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -23,13 +26,12 @@ from pathlib import Path
 
 from agents import Cluster, temporary_cluster, until
 
+MANUAL = Path(__file__).resolve().parents[2] / "docs/compatibility.md"
 NAMES = ("a", "b", "c")
 # Bytes of the large value, near the limit of each transport.
 LARGE = {"quic": 900_000, "auto": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "udp": 50_000}
 # Seconds between two writes of a node during a restart.
 WRITE_GAP = 0.05
-# 0.1.15 can log this when any peer leaves, whatever its release.
-CLOSED_BY_LEAVER = "x no usable address"
 # This reports a busy machine, and says nothing about either build.
 STALLED = "this process did not run for"
 
@@ -82,9 +84,13 @@ def check_logs(cluster: Cluster) -> None:
     for name in NAMES:
         for line in (cluster.folder / f"{name}.log").read_text().splitlines():
             is_alarming = any(word in line for word in (" WARN ", " ERROR ", "marked dead"))
-            is_due_to_leave = cluster.transport == "tcp" and CLOSED_BY_LEAVER in line
-            if is_alarming and not is_due_to_leave and STALLED not in line:
+            if is_alarming and STALLED not in line:
                 raise RuntimeError(f"{name} has logged over {cluster.transport}: {line}")
+
+
+def restore_old_format(state: Path) -> None:
+    [commands] = re.findall(r"```sh\n([^`]*format-1[^`]*)```", MANUAL.read_text())
+    subprocess.run(["sh", "-ec", commands], cwd=state, check=True)
 
 
 def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
@@ -96,10 +102,17 @@ def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
         clients = dict.fromkeys(NAMES, current)
         write_and_compare(cluster, clients, 0)
         steps = [(name, build) for build in (current, released) for name in NAMES]
+        before_upgrade: dict[str, dict[str, str]] = {}
         for step, (name, build) in enumerate(steps, 1):
             keys = cluster.live_keys(name)[name]
+            before_upgrade.setdefault(name, keys)
+            state = cluster.folder / f"{name}.state"
             with writing(cluster, [other for other in NAMES if other != name]):
                 cluster.stop(name)
+                # Nothing was imported if both builds have the same format.
+                if build == released and (state / "format-1").exists():
+                    restore_old_format(state)
+                    keys = before_upgrade[name]
                 cluster.start(build, name, *flags[name])
                 until(f"{name} has joined", lambda: is_complete(cluster))
             if cluster.live_keys(name)[name] != keys:

@@ -448,9 +448,6 @@ pub struct WriteResult {
     /// member keeps it, and sends it when the problem is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<ProblemKind>,
-    /// Why the write will not survive a restart of the member, although it normally stores its keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub not_stored: Option<String>,
 }
 
 /// The body of `POST /v1/keys`: changes of up to 1,000 keys, which all members see together. If one
@@ -463,11 +460,20 @@ pub struct WriteResult {
 #[non_exhaustive]
 pub struct KeyChanges {
     /// The keys to set, and their values.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_empty")]
     pub set: BTreeMap<String, String>,
     /// The keys to delete. None of them may also be set.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_empty")]
     pub delete: Vec<String>,
+}
+
+/// Go, for example, encodes an empty list or map as `null`.
+fn null_as_empty<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// The result of `POST /v1/keys`.
@@ -485,9 +491,6 @@ pub struct KeysChanged {
     /// The problem for which no other member gets the changes for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<ProblemKind>,
-    /// Why the changes will not survive a restart of the member, although it normally stores its keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub not_stored: Option<String>,
 }
 
 /// Where the responding member looks for its cluster.

@@ -23,14 +23,16 @@ use crate::api::{NodeCondition, ProblemKind};
 use crate::health::rejections::Rejections;
 use crate::key_store::KeyStore;
 use crate::leases::Leases;
+use crate::writer::Writer;
 
 /// How often a waiting client checks whether only states beyond the limits are missing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Checkup {
     pub(crate) node: ChitchatHandle,
-    pub(crate) store: Option<Arc<dyn KeyStore>>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) writer: Arc<Writer>,
+    store: Option<Arc<dyn KeyStore>>,
     since: Instant,
     rejections: Arc<Rejections>,
     caught_up: AtomicBool,
@@ -46,7 +48,9 @@ impl Checkup {
     pub(crate) fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Checkup {
         let (since, rejections) = (Instant::now(), Rejections::follow(&node));
         let leases = Arc::new(Leases::new(node.clone()));
-        Checkup { node, store, leases, since, rejections, caught_up: AtomicBool::new(false) }
+        let writer = Arc::new(Writer::new(node.clone(), Arc::clone(&leases), store.clone()));
+        let caught_up = AtomicBool::new(false);
+        Checkup { node, leases, writer, store, since, rejections, caught_up }
     }
 
     pub(crate) fn condition(&self, ready_min_nodes: usize) -> NodeCondition {

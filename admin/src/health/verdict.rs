@@ -283,7 +283,7 @@ impl Facts<'_> {
         };
 
         let remedy = format!(
-            "{advice}; if they are gone for good, stop the agent and delete `peers.json`{wait}"
+            "{advice}; if they are gone for good, run `chitchat forget` with each address{wait}"
         );
         self.alone("no stored peer has responded", &remedy).details(listed(&stored))
     }

@@ -1,35 +1,23 @@
 //! Routes that change the node's own keys.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
-use chitchat::__internal::run_blocking;
-use chitchat::{Batch, ChitchatHandle};
+use axum::http::HeaderMap;
+use chitchat::ChitchatHandle;
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
-use crate::duration::{format_duration, parse_duration};
+use crate::duration::parse_duration;
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
-use crate::key_store::{KeyWrite, Persistence};
-use crate::leases::{Holder, Leases, Outcome, Refusal};
+use crate::leases::{Holder, Outcome};
 use crate::routes::query::Parameters;
+use crate::writer::Change;
 
-/// Maximum number of keys in one request. A store may need a write to the disk for each.
+/// Maximum number of keys in one request.
 const MAX_KEYS: usize = 1_000;
-
-/// A change of the node, which a store has to know of.
-trait Change: Send + 'static {
-    type Outcome: Send;
-
-    fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<Self::Outcome, Refusal>;
-
-    /// Returns what a store has to know of each key.
-    fn writes(&self) -> Vec<(&str, KeyWrite<'_>)>;
-}
 
 /// A change of a key. Without a value, a deletion.
 struct One {
@@ -39,120 +27,28 @@ struct One {
     holder: Option<Holder>,
 }
 
-impl Change for One {
-    type Outcome = Outcome;
+async fn apply(checkup: &Checkup, change: One) -> Result<Outcome, ErrorResponse> {
+    let One { key, value, ttl, holder } = change;
+    let Checkup { writer, leases, .. } = checkup;
 
-    fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<Outcome, Refusal> {
-        let One { key, value, ttl, holder } = self;
-        let change = || match (value, *ttl) {
-            (Some(value), Some(ttl)) => node.set_with_ttl(key, value, ttl),
-            (Some(value), None) => node.set(key, value),
-            (None, Some(ttl)) => node.delete_after_ttl(key, ttl),
-            (None, None) => node.delete(key),
-        };
-
-        match (holder, value, *ttl) {
-            (Some(holder), Some(value), Some(ttl)) => {
-                leases.renew(holder, key, value, ttl).map_err(Refusal::ByNode)
-            }
-            (Some(holder), None, None) => leases.release(holder, key).map_err(Refusal::ByNode),
-            _ => Ok(Outcome { version: leases.unless_held([key], change)?, is_held: false }),
+    let (outcome, _) = match (holder, value, ttl) {
+        (Some(holder), Some(value), Some(ttl)) => {
+            writer.overtake(&[&key], || leases.renew(&holder, &key, &value, ttl))?
         }
-    }
-
-    fn writes(&self) -> Vec<(&str, KeyWrite<'_>)> {
-        let write = match (&self.value, self.ttl, &self.holder) {
-            (Some(value), None, _) => KeyWrite::Set(value),
-            (Some(_), Some(_), _) | (None, None, Some(_)) => KeyWrite::Temporary,
-            (None, ..) => KeyWrite::Delete,
-        };
-        vec![(&self.key, write)]
-    }
-}
-
-struct Several {
-    changes: KeyChanges,
-    ttl: Option<Duration>,
-}
-
-impl Change for Several {
-    /// How many keys have changed.
-    type Outcome = u64;
-
-    fn apply(&self, node: &ChitchatHandle, leases: &Arc<Leases>) -> Result<u64, Refusal> {
-        let mut batch = Batch::new();
-        for (key, value) in &self.changes.set {
-            match self.ttl {
-                Some(ttl) => batch.set_with_ttl(key, value, ttl),
-                None => batch.set(key, value),
-            };
+        (Some(holder), None, None) => writer.overtake(&[&key], || leases.release(&holder, &key))?,
+        (_, value, _) => {
+            let applied = writer.write(Change::single(key, value, ttl)).await?;
+            return Ok(Outcome { version: applied.version, is_held: false });
         }
-        for key in &self.changes.delete {
-            batch.delete(key);
-        }
-
-        let keys = self.changes.set.keys().chain(&self.changes.delete);
-        leases.unless_held(keys, || node.apply_batch(&batch))
-    }
-
-    fn writes(&self) -> Vec<(&str, KeyWrite<'_>)> {
-        let set = self.changes.set.iter().map(|(key, value)| match self.ttl {
-            Some(_) => (&**key, KeyWrite::Temporary),
-            None => (&**key, KeyWrite::Set(value)),
-        });
-        let deleted: BTreeSet<&str> = self.changes.delete.iter().map(String::as_str).collect();
-        set.chain(deleted.into_iter().map(|key| (key, KeyWrite::Delete))).collect()
-    }
-}
-
-/// Applies a change, through the store if there is one.
-async fn write<C: Change>(
-    checkup: &Checkup,
-    change: C,
-) -> Result<(C::Outcome, Persistence), ErrorResponse> {
-    let node = checkup.node.clone();
-    let leases = Arc::clone(&checkup.leases);
-    let apply = move |change: &C| {
-        let outcome = change.apply(&node, &leases);
-        outcome.map_err(|refusal| match refusal {
-            Refusal::Held { key, free_in } => held(&key, free_in),
-            Refusal::ByNode(error) => error.into(),
-        })
     };
-
-    let Some(store) = checkup.store.clone() else {
-        return Ok((apply(&change)?, Persistence::Stored));
-    };
-    let through_store = move || {
-        let mut applied = Err(ErrorResponse::internal("the key store did not apply the change"));
-        let stored = store.write(&change.writes(), &mut || {
-            applied = apply(&change);
-            applied.is_ok()
-        });
-        let persistence = stored.map_err(|error| {
-            ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
-        })?;
-        Ok((applied?, persistence))
-    };
-    run_blocking(through_store).await.map_err(|error| ErrorResponse::internal(error.to_string()))?
-}
-
-fn held(key: &str, free_in: Duration) -> ErrorResponse {
-    let seconds = free_in.as_secs() + u64::from(free_in.subsec_nanos() > 0);
-    let error = format!(
-        "the key {key:?} is held by `chitchat hold`; stop that process first, or if it was killed, \
-         try again in {}",
-        format_duration(Duration::from_secs(seconds))
-    );
-    ErrorResponse::new(StatusCode::CONFLICT, error)
+    Ok(outcome)
 }
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {
-    let (Outcome { version, is_held: held }, persistence) = write(checkup, change).await?;
+    let Outcome { version, is_held: held } = apply(checkup, change).await?;
     let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
-    let not_stored = persistence.into_reason();
-    Ok(Json(WriteResult { version, generation_id, max_version, held, held_back, not_stored }))
+    Ok(Json(WriteResult { version, generation_id, max_version, held, held_back }))
 }
 
 /// The end of the node's log, which includes all completed writes.
@@ -205,13 +101,14 @@ pub(crate) async fn change(
     if ttl == Some(Duration::ZERO) {
         return Err(ErrorResponse::bad_request("the ttl is zero; use a duration such as ttl=30s"));
     }
-    let changes = parse(&body).map_err(ErrorResponse::bad_request)?;
+    let KeyChanges { set, delete } = parse(&body).map_err(ErrorResponse::bad_request)?;
+    let set = set.into_iter().map(|(key, value)| (key, Some(value)));
+    let values = set.chain(delete.into_iter().map(|key| (key, None))).collect();
 
-    let (changed, persistence) = write(&checkup, Several { changes, ttl }).await?;
+    let changed = checkup.writer.write(Change::batch(values, ttl)).await?.count;
     let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
-    let not_stored = persistence.into_reason();
-    Ok(Json(KeysChanged { changed, generation_id, max_version, held_back, not_stored }))
+    Ok(Json(KeysChanged { changed, generation_id, max_version, held_back }))
 }
 
 fn parse(body: &str) -> Result<KeyChanges, String> {

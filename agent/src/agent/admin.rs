@@ -1,5 +1,6 @@
 //! Serves the node's API: read-only over TCP, with full control on a Unix socket.
 
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -8,12 +9,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use chitchat::ChitchatHandle;
 use chitchat_admin::__internal::protect;
 use chitchat_admin::api::{METRICS_IP, METRICS_PORT};
 use chitchat_admin::{Access, Admin, serve, serve_on_own_thread};
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket};
@@ -23,6 +27,7 @@ use tokio::task::{JoinError, JoinSet};
 use crate::config::paths::claim_socket_folder;
 use crate::config::{AdminConfig, Config};
 use crate::exit::Failure;
+use crate::state::PeerRemover;
 
 /// The sticky bit keeps systemd-tmpfiles from deleting the socket by age. Its own check for sockets
 /// in use misses those that were renamed, or belong to another network namespace.
@@ -79,7 +84,13 @@ impl Listeners {
     }
 
     /// Serves until [`Served::end`]. The `private` routes are only on the socket.
-    pub(super) fn serve(self, config: &AdminConfig, admin: &Admin, private: Router) -> Served {
+    pub(super) fn serve(
+        self,
+        config: &AdminConfig,
+        admin: &Admin,
+        private: Router,
+        remover: Option<PeerRemover>,
+    ) -> Served {
         let (ending, end) = watch::channel(());
         let ended = || {
             let mut end = end.clone();
@@ -89,6 +100,7 @@ impl Listeners {
 
         let mut servers = JoinSet::new();
         let control = admin.control_router(full_access(config));
+        let control = control.route_layer(from_fn_with_state(remover, forget_stored_peer));
         let private = protect(private, full_access(config));
         let all = admin.router(full_access(config)).merge(control).merge(private);
         servers.spawn(serve(self.socket, all, ended()));
@@ -118,21 +130,39 @@ pub(super) fn full_access(config: &AdminConfig) -> Access {
 }
 
 /// Tells other members where this node serves its metrics, unless keys already say so.
-pub(super) fn announce_metrics(
-    http: SocketAddr,
+pub(super) fn add_metrics_keys(
+    keys: &mut BTreeMap<String, String>,
+    http: Option<SocketAddr>,
     config: &Config,
-    node: &ChitchatHandle,
-) -> Result<(), chitchat::Error> {
-    if http.ip().is_loopback() || node.get(METRICS_PORT).is_some() {
-        return Ok(());
+) {
+    let Some(http) = http else { return };
+    if http.ip().is_loopback() || keys.contains_key(METRICS_PORT) {
+        return;
     }
+
     // A node that advertises an address of no interface is behind NAT, and so is its HTTP port.
     let advertised = config.node.protocol().advertise_addrs.first();
     let is_behind_nat = advertised.is_some_and(|addr| UdpSocket::bind((addr.ip(), 0)).is_err());
-    if !http.ip().is_unspecified() && !is_behind_nat && node.get(METRICS_IP).is_none() {
-        node.set(METRICS_IP, http.ip().to_string())?;
+    if !http.ip().is_unspecified() && !is_behind_nat {
+        keys.entry(METRICS_IP.to_owned()).or_insert_with(|| http.ip().to_string());
     }
-    node.set(METRICS_PORT, http.port().to_string()).map(drop)
+    keys.insert(METRICS_PORT.to_owned(), http.port().to_string());
+}
+
+/// Extends `POST /v1/forget/{node_id}` to stored peers, which the node knows only as seeds.
+async fn forget_stored_peer(
+    State(remover): State<Option<PeerRemover>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let encoded = request.uri().path().strip_prefix("/v1/forget/");
+    let peer = encoded.map(|peer| percent_decode_str(peer).decode_utf8_lossy().into_owned());
+    let response = next.run(request).await;
+
+    let is_unknown = response.status() == StatusCode::NOT_FOUND;
+    let Some((peer, remover)) = peer.zip(remover).filter(|_| is_unknown) else { return response };
+    let was_stored = remover.remove(peer.clone()).await;
+    if was_stored { Json(json!({ "node_id": peer })).into_response() } else { response }
 }
 
 /// Explains why the HTTP address does not serve a request.

@@ -7,6 +7,7 @@ use super::credentials;
 use crate::config::{Config, Origin, SECRET_VARIABLE, SETTINGS, StateDir};
 use crate::exit::Failure;
 use crate::output::{self, Style, Table};
+use crate::state::Inspection;
 
 #[derive(Serialize)]
 struct Row<'a> {
@@ -19,16 +20,15 @@ pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
     let warn = |warning: String| output::notice(&format!("warning: {warning}"));
     config.warnings.iter().cloned().for_each(warn);
     credentials::check(config, warn)?;
-    if let Some(warning) = crate::state::check(config)? {
-        warn(warning);
-    }
+    let state = crate::state::check(config)?;
+    state.warnings.iter().cloned().for_each(warn);
     // These are not among `config.warnings`, because a starting node logs them itself.
     let value_limit = value_limit_warning(config.node.protocol(), config.transport.link_limits());
     for warning in value_limit.into_iter().chain(address_warnings(&config.node, false)) {
         warn(warning);
     }
 
-    let rows = rows(config);
+    let rows = rows(config, &state);
     if json {
         return output::json(&rows);
     }
@@ -41,17 +41,23 @@ pub(super) fn run(config: &Config, json: bool) -> Result<(), Failure> {
     output::line(&Style::Good.paint("The configuration is valid."))
 }
 
-fn rows(config: &Config) -> Vec<Row<'_>> {
+fn rows<'a>(config: &'a Config, state: &'a Inspection) -> Vec<Row<'a>> {
     let settings = SETTINGS.iter().filter_map(|setting| {
         let given = config.values.settings.get(setting.name)?;
         let origin = given.first().map(|given| given.origin.to_string()).unwrap_or_default();
         let values = given.iter().map(|given| &*given.text).collect();
         Some(Row { name: setting.name.to_owned(), values, origin })
     });
-    let keys = config.values.keys.iter().map(|(key, given)| Row {
-        name: format!("keys.{key}"),
-        values: vec![&given.text],
-        origin: given.origin.to_string(),
+    let keys = config.values.keys.iter().map(|(key, given)| {
+        let origin = &given.origin;
+        let (values, origin) = match state.overridden.get(key) {
+            None => (vec![&*given.text], origin.to_string()),
+            Some(Some(value)) => {
+                (vec![&**value], format!("a stored value, which overrides {origin}"))
+            }
+            Some(None) => (Vec::new(), format!("a stored deletion, which overrides {origin}")),
+        };
+        Row { name: format!("keys.{key}"), values, origin }
     });
     let secret = config.transport.tls().filter(|tls| tls.uses_secret_variable).map(|_| Row {
         name: "secret".to_owned(),

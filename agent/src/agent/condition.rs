@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::service;
 use crate::output::printable;
-use crate::state::StoredKeys;
+use crate::state::Store;
 
 /// How long after its start the process counts as started at the latest. systemd waits 90 s.
 pub(super) const MAX_START: Duration = Duration::from_secs(75);
@@ -26,7 +26,7 @@ pub(super) struct Reporter {
     pub(super) node: ChitchatHandle,
     pub(super) admin: Admin,
     pub(super) access: Access,
-    pub(super) keys: Option<Arc<StoredKeys>>,
+    pub(super) store: Option<Arc<Store>>,
     /// Why the last reload has failed, in whole or in part.
     pub(super) reload_error: watch::Receiver<Option<String>>,
 }
@@ -60,12 +60,12 @@ impl Reporter {
 
             // Remove a finished probe, so that the next one can start.
             probing.try_join_next();
-            if let Some(keys) = self.keys.clone()
+            if let Some(store) = self.store.clone()
                 && logged.contains(&ProblemKind::Storage)
                 && probing.is_empty()
             {
                 // Without a write, nothing else would notice that the disk works again.
-                let probe = run_blocking(move || keys.probe());
+                let probe = run_blocking(move || store.probe());
                 probing.spawn(warn_if_hung("checking the state folder", probe));
             }
 

@@ -1,16 +1,20 @@
 //! The agent's certificates and secrets: at the start, in `--check`, and after SIGHUP.
 
-use chitchat::tls::{TlsConfig, TlsError};
+use chitchat::tls::{NodeTls, TlsConfig, TlsError};
 
 use crate::config::{Config, ConfigError, TlsFiles};
 
 /// The credentials of a running node; none with a plain transport.
-#[derive(Default)]
 pub(super) struct Credentials(Option<TlsConfig>);
 
 impl Credentials {
-    pub(super) fn load(&mut self, files: &TlsFiles) -> Result<TlsConfig, ConfigError> {
-        Ok(self.0.insert(files.load()?).clone())
+    pub(super) fn load(config: &Config) -> Result<Credentials, ConfigError> {
+        Ok(Credentials(config.transport.tls().map(TlsFiles::load).transpose()?))
+    }
+
+    /// `None` with a plain transport, or if they are not valid for the node, which then cannot start.
+    pub(super) fn of_node(&self, config: &Config) -> Option<NodeTls> {
+        self.0.as_ref()?.bind(config.node.cluster_id(), config.node.node_id()).ok()
     }
 
     pub(super) fn tls(&self) -> Option<TlsConfig> {

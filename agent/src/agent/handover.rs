@@ -3,11 +3,12 @@
 //! The container may stop with the agent, which kills that client. So `chitchat leave` cannot wait
 //! for the exit there, and waits for the removal of the socket instead.
 
+use std::sync::Weak;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::admin::SocketFile;
-use crate::state::LockProbe;
+use crate::state::Store;
 
 /// How long a write to a slow disk may keep the state directory locked.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -18,7 +19,8 @@ const EXIT_DELAY: Duration = Duration::from_millis(500);
 /// What remains of an agent whose node and servers have stopped.
 pub(super) struct Handover {
     pub(super) socket: SocketFile,
-    pub(super) state_lock: Option<LockProbe>,
+    /// The state directory is locked for as long as this exists.
+    pub(super) store: Weak<Store>,
 }
 
 impl Handover {
@@ -27,8 +29,7 @@ impl Handover {
     /// Drop the runtime first, because its tasks keep the state directory locked.
     pub(super) fn finish(self) {
         let deadline = Instant::now() + UNLOCK_TIMEOUT;
-        let is_locked = || self.state_lock.as_ref().is_some_and(LockProbe::is_locked);
-        while is_locked() && Instant::now() < deadline {
+        while self.store.strong_count() > 0 && Instant::now() < deadline {
             sleep(POLL_INTERVAL);
         }
 

@@ -1,25 +1,27 @@
 //! Reloads the configuration after SIGHUP, and applies what can change at run time.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
 use chitchat::protocol::ConfigError;
 use chitchat::{Batch, ChitchatHandle};
+use chitchat_admin::__internal::reconfigure;
+use chitchat_admin::Admin;
 use tokio::sync::watch;
 
 use super::credentials::Credentials;
 use super::log::LogLevel;
 use crate::config::{Config, Flags, Part};
 use crate::output;
-use crate::state::{Change, StoredKeys};
+use crate::state::{Change, Store};
 
 /// Where the configuration comes from, and what a reload changes.
 pub(super) struct Reloader {
     pub(super) file: Option<PathBuf>,
     pub(super) flags: Flags,
     pub(super) node: ChitchatHandle,
+    pub(super) admin: Admin,
     pub(super) log_level: LogLevel,
     pub(super) credentials: Credentials,
     pub(super) stored: Option<Stored>,
@@ -29,9 +31,9 @@ pub(super) struct Reloader {
 
 /// With a state folder, a reload goes through these.
 pub(super) struct Stored {
-    pub(super) keys: Arc<StoredKeys>,
-    /// The configured seeds, to which the stored peers are added. `None` if no peers are stored.
-    pub(super) seeds: Option<watch::Sender<Vec<String>>>,
+    pub(super) store: Arc<Store>,
+    /// The configured seeds, to which the stored peers are added.
+    pub(super) seeds: watch::Sender<Vec<String>>,
 }
 
 impl Reloader {
@@ -82,7 +84,7 @@ impl Reloader {
     }
 
     fn apply_seeds(&self, new: &Config) -> Result<(), String> {
-        if let Some(Stored { seeds: Some(seeds), .. }) = &self.stored {
+        if let Some(Stored { seeds, .. }) = &self.stored {
             seeds.send_replace(new.seeds.clone());
         } else if let Err(error) = self.node.set_seeds(&new.seeds) {
             tracing::error!(%error, "the previous seeds stay in use");
@@ -104,16 +106,15 @@ impl Reloader {
             return Ok(());
         }
 
-        let apply = || {
-            self.node.apply_batch(&batch_of(&changes)).map_err(io::Error::other)?;
-            // Peers get the keys now, even if the disk fails afterwards.
+        let keys: Vec<_> = changes.iter().map(|(key, _)| *key).collect();
+        let applied = reconfigure::<chitchat::Error>(&self.admin, &keys, || {
+            self.node.apply_batch(&batch_of(&changes))?;
             self.record(Part::Keys, new);
+            if let Some(Stored { store, .. }) = &self.stored {
+                store.record_configured(&changes);
+            }
             Ok(())
-        };
-        let applied = match &self.stored {
-            Some(stored) => stored.keys.reconfigure(&changes, apply),
-            None => apply(),
-        };
+        });
 
         applied.map_err(|error| {
             let key = key_beyond_limits(old, new);

@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use chitchat::tls::NodeTls;
 use chitchat::{ChitchatHandle, CloseReason, LeaveOutcome, NodeStatus};
 use chitchat_admin::Admin;
 use serde::Serialize;
@@ -13,7 +14,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 
-use super::admin::{Listeners, announce_metrics, full_access};
+use super::admin::{Listeners, full_access};
 use super::condition::{MAX_START, Reporter};
 use super::credentials::Credentials;
 use super::handover::Handover;
@@ -26,7 +27,7 @@ use crate::config::{Config, OnSigterm};
 use crate::exit::Failure;
 use crate::output::{self, Style};
 use crate::runtime::first_panic;
-use crate::state::State;
+use crate::state::{self, State};
 use crate::{demo, doctor, platform};
 
 /// Printed when the node has started.
@@ -97,16 +98,18 @@ pub(super) async fn run(
     let log = Log::start(&config.log, config.log_format);
     log_warnings(&config);
 
-    let mut state = State::open(&config)?;
+    let credentials = Credentials::load(&config)?;
+    let tls = credentials.of_node(&config);
+    let mut state = State::open(&config, tls.as_ref())?;
     let listeners = Listeners::open(&config.admin).await?;
+    let http = listeners.http();
     // Before starting the node, because an early signal would otherwise end the process without
     // announcing the leave.
     let mut signals = Signals::new(hang_up)?;
     platform::take_over_stop_signals();
 
-    let mut credentials = Credentials::default();
     let node = tokio::select! {
-        started = start(&config, state.as_mut(), &mut credentials, node_thread) => started?,
+        started = start(&config, state.as_mut(), &credentials, http, node_thread) => started?,
         // The start may wait for a tentative address.
         () = signals.end() => return Ok(None),
     };
@@ -114,17 +117,14 @@ pub(super) async fn run(
     let mut tasks = JoinSet::new();
     tasks.spawn(service::keep_retrying());
     tasks.spawn(log_incomplete_join(node.clone()));
-    let http = listeners.http();
-    if let Some(http) = http {
-        announce_metrics(http, &config, &node).map_err(Failure::failed)?;
-    }
 
-    let stored = state.map(|state| start_storing(state, &config, &node, &mut tasks));
-    let keys = stored.as_ref().map(|stored| Arc::clone(&stored.keys));
-
-    let admin = Admin::new(node.clone(), keys.clone().map(|keys| keys as _));
     let config = Arc::new(config);
     let in_effect = watch::Sender::new(Arc::clone(&config));
+    let remover = state.as_ref().map(|state| state.peers.remover());
+    let stored = state.map(|state| start_storing(state, &in_effect, tls, &node, &mut tasks));
+    let store = stored.as_ref().map(|stored| Arc::clone(&stored.store));
+
+    let admin = Admin::new(node.clone(), store.clone().map(|store| store as _));
     let doctor = doctor::router(
         node.clone(),
         credentials.tls(),
@@ -132,16 +132,16 @@ pub(super) async fn run(
         args.config.clone(),
         args.flags.clone(),
     );
-    let mut served = listeners.serve(&config.admin, &admin, doctor);
+    let mut served = listeners.serve(&config.admin, &admin, doctor, remover);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
 
     let reload_error = watch::Sender::new(None);
     let reporter = Reporter {
         node: node.clone(),
-        admin,
+        admin: admin.clone(),
         access: full_access(&config.admin),
-        keys,
+        store,
         reload_error: reload_error.subscribe(),
     };
     let (started, has_started) = oneshot::channel();
@@ -153,6 +153,7 @@ pub(super) async fn run(
         file: args.config.clone(),
         flags: args.flags.clone(),
         node: node.clone(),
+        admin,
         log_level: log.level(),
         credentials,
         stored,
@@ -189,23 +190,26 @@ pub(super) async fn run(
     if may_kill_client {
         let socket = served.end_keeping_socket().await;
         let stored = running.reloader.stored.as_ref();
-        let state_lock = stored.and_then(|stored| stored.keys.lock_probe());
-        return ended.map(|()| Some(Handover { socket, state_lock }));
+        let store = stored.map_or_else(Weak::new, |stored| Arc::downgrade(&stored.store));
+        return ended.map(|()| Some(Handover { socket, store }));
     }
     served.end().await;
     ended.map(|()| None)
 }
 
-/// Spawns the task that keeps the stored peers up to date, and returns the handles for reloads.
+/// Spawns the tasks that keep the state directory up to date, and returns the handles for reloads.
 fn start_storing(
     state: State,
-    config: &Config,
+    in_effect: &watch::Sender<Arc<Config>>,
+    tls: Option<NodeTls>,
     node: &ChitchatHandle,
     tasks: &mut JoinSet<()>,
 ) -> Stored {
-    let State { keys, peers, .. } = state;
-    let Some(peers) = peers else { return Stored { keys, seeds: None } };
+    let State { store, peers, .. } = state;
+    tasks.spawn(state::follow_owner(Arc::clone(&store), in_effect.subscribe(), tls));
+    tasks.spawn(state::checkpoint_when_idle(Arc::clone(&store)));
 
+    let config = in_effect.borrow();
     let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
     let grace_period = config.node.protocol().dead_node_grace_period();
 
@@ -216,7 +220,7 @@ fn start_storing(
             Err(error) => tracing::error!(%error, "peers are no longer stored"),
         }
     });
-    Stored { keys, seeds: Some(seeds) }
+    Stored { store, seeds }
 }
 
 async fn log_incomplete_join(node: ChitchatHandle) {
@@ -338,8 +342,20 @@ impl Running {
         }
     }
 
-    /// Shuts the node down, after leaving the cluster if `action` says so.
+    /// Stops the node, and meanwhile stores the keys that it would otherwise lose.
     async fn stop(&self, action: OnSigterm) -> Result<(), Failure> {
+        let Reloader { stored, admin, .. } = &*self.reloader;
+        let store = async {
+            if let Some(Stored { store, .. }) = stored {
+                state::store_at_stop(store, &self.node, admin).await;
+            }
+        };
+        // The first poll of the former makes the node refuse further writes.
+        tokio::join!(self.stop_node(action), store).0
+    }
+
+    /// Shuts the node down, after leaving the cluster if `action` says so.
+    async fn stop_node(&self, action: OnSigterm) -> Result<(), Failure> {
         if action == OnSigterm::Leave {
             match self.node.leave().await {
                 Ok(LeaveOutcome { confirmed: 0, needed: 1.., .. }) => tracing::warn!(

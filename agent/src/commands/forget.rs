@@ -15,7 +15,7 @@ use crate::output;
 /// rejoins immediately if it restarts.
 #[derive(Args)]
 pub(crate) struct ForgetArgs {
-    /// A node that is dead or has left
+    /// A node that is dead or has left, or the id or address of a stored peer
     node: String,
     /// Print JSON.
     #[arg(long)]

@@ -11,8 +11,8 @@ use crate::output;
 
 /// Join a cluster by contacting the given addresses, and report which nodes replied.
 ///
-/// Succeeds if at least one node replies. The addresses do not become seeds, so the agent needs
-/// `seeds` or `state_dir` to find the cluster again after a restart.
+/// Succeeds if at least one node replies. The addresses do not become seeds, but the agent finds
+/// the cluster again after a restart through the peers that it stores.
 #[derive(Args)]
 pub(crate) struct JoinArgs {
     /// HOST or HOST:PORT of a node [default port: 7280]

@@ -264,12 +264,6 @@ pub(super) async fn warn_if_held_back(client: &Client, held_back: Option<Problem
     });
 }
 
-fn warn_if_not_stored(reason: Option<&str>) {
-    if let Some(reason) = reason {
-        output::notice(&format!("warning: this change will not survive a restart: {reason}"));
-    }
-}
-
 async fn write_all(
     target: &Target,
     changes: &KeyChanges,
@@ -280,7 +274,6 @@ async fn write_all(
     let body = serde_json::to_string(changes).map_err(Failure::failed)?;
     let written: KeysChanged = client.request(Method::POST, &path, body).await?;
     warn_if_held_back(&client, written.held_back).await;
-    warn_if_not_stored(written.not_stored.as_deref());
 
     match written.changed {
         _ if json => output::json(&written),
@@ -301,7 +294,6 @@ async fn write(
     let deletes = method == Method::DELETE;
     let written: WriteResult = client.request(method, &path, value).await?;
     warn_if_held_back(&client, written.held_back).await;
-    warn_if_not_stored(written.not_stored.as_deref());
 
     if json {
         return output::json(&written);

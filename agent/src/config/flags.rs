@@ -89,10 +89,10 @@ fn given(
         _ => return None,
     };
     let texts = matches.get_many::<String>(id)?.cloned();
+    // A template with an unset variable must not move the stored keys elsewhere.
+    let is_unset_if_empty = matches!(origin, Origin::Variable(_) | Origin::Flag("state-dir"));
     // A list without items counts as empty too, such as `$A,$B` with neither set.
-    if matches!(origin, Origin::Variable(_))
-        && texts.clone().all(|text| split_list(&text).is_empty())
-    {
+    if is_unset_if_empty && texts.clone().all(|text| split_list(&text).is_empty()) {
         return None;
     }
     Some(texts.map(|text| Given { text, origin: origin.clone() }).collect())

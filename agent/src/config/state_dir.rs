@@ -13,9 +13,9 @@ const SHOWN_LEN: usize = 40;
 
 #[derive(Clone, Debug)]
 pub(crate) enum StateDir {
-    /// Has keys and peers. The agent does not start without it.
+    /// The agent does not start without it.
     Configured(PathBuf),
-    /// Has only keys. `None` if the user has no home directory.
+    /// `None` if the user has no home directory.
     Default(Option<PathBuf>),
     Off,
 }
@@ -23,8 +23,8 @@ pub(crate) enum StateDir {
 impl StateDir {
     pub(super) fn new(values: &Values, node: &ChitchatConfig) -> StateDir {
         let is_empty = values.given("state_dir").iter().any(|given| given.text.is_empty());
-        match values.path("state_dir") {
-            Some(path) if is_empty || path == Path::new(OFF) => StateDir::Off,
+        match values.path("state_dir").filter(|_| !is_empty) {
+            Some(path) if path == Path::new(OFF) => StateDir::Off,
             Some(path) => StateDir::Configured(path),
             None => {
                 let parent = xdg::BaseDirectories::with_prefix("chitchat").get_state_home();

@@ -102,14 +102,20 @@ fn is_on_read_only_volume(path: &Path, file: &Metadata) -> bool {
 }
 
 fn examine_state(config: &Config, findings: &mut Findings) {
+    let state = match crate::state::check(config) {
+        Ok(state) => state,
+        Err(error) => return findings.add(Level::Fault, "state", error),
+    };
+
     let is_configured = matches!(config.state_dir, StateDir::Configured(_));
-    match crate::state::check(config) {
-        Ok(None) if is_configured => {
-            findings.add(Level::Good, "state", "the directory is writable");
-        }
-        Ok(None) => {}
-        Ok(Some(warning)) => findings.add(Level::Warning, "state", warning),
-        Err(error) => findings.add(Level::Fault, "state", error),
+    if is_configured && state.warnings.is_empty() {
+        findings.add(Level::Good, "state", "the directory is writable");
+    }
+    if let Some(overridden) = state.describe_overridden() {
+        findings.add(Level::Good, "state", overridden);
+    }
+    for warning in state.warnings {
+        findings.add(Level::Warning, "state", warning);
     }
 }
 

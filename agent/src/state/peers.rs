@@ -4,71 +4,114 @@
 //! appears has left, or belongs to another part of a cluster that restarts in parts. So the oldest
 //! node of each part tries it for as long as a dead member, and the others soon drop it.
 //!
-//! Members that have left are not stored. A node that leaves keeps its file as it is, so of two nodes
+//! Members that have left are not stored. A node that leaves keeps its peers as they are, so of two nodes
 //! that stop, the first still knows the second. A member that is no longer trusted stays stored as
 //! long as a dead one, because all may have got a new secret at once.
+//!
+//! Nobody has asked for a default directory, so its peers count for less. Those on loopback belong to
+//! an experiment, and are not stored. The others are soon *dismissed* as seeds, and only contacted now
+//! and then.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::{mark_remembered_seeds, run_blocking, warn_if_hung};
+use chitchat::__internal::mark_remembered_seeds;
 use chitchat::{
     ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeState, NodeStatus, Notice,
     NoticeStream, OperatorNotice,
 };
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::directory::Directory;
+use super::row::{Kind, Row};
+use super::store::Store;
+use super::upkeep::on_disk;
 
-pub(super) const FILE: &str = "peers.json";
 const MAX_PEERS: usize = 32;
 /// Least time between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time until a write that failed is repeated.
+/// Time until a write that failed is repeated, or dismissed peers are contacted again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// For this many gossip intervals after it is synced, every node still tries its missing peers. Its
 /// seed may have restarted, and know none of them.
 const SEARCH_INTERVALS: u32 = 20;
+/// How long a node waits for the peers of a default directory. It reports being alone after 10 s.
+const DISMISS_AFTER: Duration = Duration::from_secs(9);
 
 type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
 
+/// The id or an address of a peer, and where to report whether it was stored.
+type Removal = (String, oneshot::Sender<bool>);
+
+/// Lets an operator remove stored peers that are no members.
+#[derive(Clone)]
+pub(crate) struct PeerRemover(mpsc::Sender<Removal>);
+
+impl PeerRemover {
+    /// False if no such peer has this id or address.
+    pub(crate) async fn remove(&self, peer: String) -> bool {
+        let (answer, was_stored) = oneshot::channel();
+        self.0.send((peer, answer)).await.is_ok() && was_stored.await.unwrap_or(false)
+    }
+}
+
 pub(crate) struct StoredPeers {
-    folder: Arc<Directory>,
+    store: Arc<Store>,
     written: Peers,
-    /// Peers of the last run that are still seeds.
+    /// Peers of the last run that are still sought.
     missing: Peers,
+    is_dismissed: bool,
     /// Members of this run that were removed as untrusted. The node tries their addresses itself.
     untrusted: Peers,
     is_failing: bool,
+    remover: PeerRemover,
+    removals: mpsc::Receiver<Removal>,
 }
 
 impl StoredPeers {
-    pub(super) fn load(folder: Arc<Directory>) -> io::Result<StoredPeers> {
-        let written: Peers = folder.read(FILE)?.unwrap_or_default();
-        Ok(StoredPeers {
-            folder,
+    pub(super) fn new(store: Arc<Store>, rows: &[Row]) -> StoredPeers {
+        let parse = |row: &Row| {
+            Some((row.key.as_str().into(), serde_json::from_str(row.value.as_ref()?).ok()?))
+        };
+        let written: Peers =
+            rows.iter().filter(|row| row.kind == Kind::Peer).filter_map(parse).collect();
+
+        let (remover, removals) = mpsc::channel(1);
+        StoredPeers {
+            store,
             missing: written.clone(),
+            is_dismissed: false,
             untrusted: Peers::new(),
             written,
             is_failing: false,
-        })
+            remover: PeerRemover(remover),
+            removals,
+        }
+    }
+
+    pub(crate) fn remover(&self) -> PeerRemover {
+        self.remover.clone()
     }
 
     /// The configured seeds, followed by the addresses of stored peers.
     pub(crate) fn seeds(&self, configured: &[String]) -> Vec<String> {
-        let addrs = self.missing.values().flat_map(|addrs| crate::families::private_or_all(addrs));
-        // Members choose their addresses, and one bad seed would keep the node from starting.
-        let usable = addrs.filter(|addr| addr.port() != 0 && !addr.ip().is_unspecified());
-        let stored = usable.map(ToString::to_string).filter(|seed| !configured.contains(seed));
+        let stored =
+            self.missing_addrs().filter(|it| !self.is_dismissed && !configured.contains(it));
         configured.iter().cloned().chain(stored).collect()
     }
 
-    /// Keeps the file and the node's seeds up to date, until the node ends.
+    fn missing_addrs(&self) -> impl Iterator<Item = String> {
+        let addrs = self.missing.values().flat_map(|addrs| crate::families::private_or_all(addrs));
+        // Members choose their addresses, and one bad seed would keep the node from starting.
+        let usable = addrs.filter(|addr| addr.port() != 0 && !addr.ip().is_unspecified());
+        usable.map(ToString::to_string)
+    }
+
+    /// Keeps the store and the node's seeds up to date, until the node ends.
     pub(crate) async fn follow(
         mut self,
         node: ChitchatHandle,
@@ -86,6 +129,8 @@ impl StoredPeers {
         });
         let mut has_searched = false;
         let mut notices = node.notices();
+        let mut dismissal = pin!(sleep(DISMISS_AFTER));
+        let mut contacts = JoinSet::new();
 
         loop {
             let snapshot = members.current();
@@ -113,6 +158,7 @@ impl StoredPeers {
             drop(snapshot);
             self.write(peers).await;
 
+            let is_seeking = self.store.location.is_default() && !self.missing.is_empty();
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}
@@ -121,8 +167,43 @@ impl StoredPeers {
                 () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
                 () = &mut untrusted_expiry, if !self.untrusted.is_empty() => self.untrusted.clear(),
                 () = sleep(RETRY_INTERVAL), if self.is_failing => {}
+                () = &mut dismissal, if is_seeking => {
+                    self.dismiss(&node, &mut contacts)?;
+                    dismissal.set(sleep(RETRY_INTERVAL));
+                }
+                Some((peer, answer)) = self.removals.recv() => {
+                    let was_stored = self.remove(&peer);
+                    self.pass_seeds(&node, &configured.borrow())?;
+                    self.write(self.choose(&node, &node.snapshot())).await;
+                    // The client may have given up.
+                    let _ = answer.send(was_stored);
+                }
             }
         }
+    }
+
+    /// Stops waiting for the missing peers, unless a member has responded. After that, contacts them.
+    fn dismiss(&mut self, node: &ChitchatHandle, contacts: &mut JoinSet<()>) -> Result<(), Error> {
+        *contacts = JoinSet::new();
+        for addr in self.missing_addrs().filter(|_| self.is_dismissed) {
+            let node = node.clone();
+            contacts.spawn(async move { drop(node.contact(addr).await) });
+        }
+
+        self.is_dismissed |= node.health()?.is_empty();
+        Ok(())
+    }
+
+    fn remove(&mut self, peer: &str) -> bool {
+        let addr = peer.parse().ok();
+        let is_other = |node_id: &NodeId, addrs: &mut Vec<SocketAddr>| {
+            node_id.as_str() != peer && !addr.is_some_and(|addr| addrs.contains(&addr))
+        };
+
+        let count = self.missing.len() + self.untrusted.len();
+        self.missing.retain(is_other);
+        self.untrusted.retain(is_other);
+        self.missing.len() + self.untrusted.len() < count
     }
 
     fn pass_seeds(&self, node: &ChitchatHandle, configured: &[String]) -> Result<(), Error> {
@@ -150,7 +231,7 @@ impl StoredPeers {
     fn choose(&self, node: &ChitchatHandle, snapshot: &ClusterStateSnapshot) -> Peers {
         let others = snapshot
             .nodes()
-            .filter(|state| !snapshot.is_self(state.id()) && !state.advertise_addrs().is_empty())
+            .filter(|state| !snapshot.is_self(state.id()) && self.has_lasting_addr(state))
             .filter(|state| !has_left(node, state));
         let mut ranked: Vec<_> =
             chitchat::rank(snapshot.self_id().node_id.as_str(), others).collect();
@@ -163,23 +244,31 @@ impl StoredPeers {
         known.chain(missing).take(MAX_PEERS).collect()
     }
 
+    fn has_lasting_addr(&self, peer: &NodeState) -> bool {
+        let is_default = self.store.location.is_default();
+        peer.advertise_addrs().iter().any(|addr| !(is_default && addr.ip().is_loopback()))
+    }
+
     async fn write(&mut self, peers: Peers) {
         if peers == self.written {
             return;
         }
-        let folder = Arc::clone(&self.folder);
-        let written = run_blocking(move || folder.write(FILE, &peers).map(|()| peers));
-        match warn_if_hung("storing peers", written).await.unwrap_or_else(Err) {
-            Ok(peers) => {
-                self.written = peers;
-                self.is_failing = false;
-            }
+
+        let row = |(node_id, addrs): (&NodeId, &Vec<SocketAddr>)| {
+            Row::new(Kind::Peer, node_id, Some(serde_json::json!(addrs).to_string()))
+        };
+        let rows = peers.iter().map(row).collect();
+        let written = on_disk(&self.store, "storing peers", |store| store.set_peers(rows)).await;
+
+        let location = &self.store.location;
+        match &written {
+            Ok(()) => self.written = peers,
+            Err(_) if self.is_failing || location.is_default() => {}
             Err(error) => {
-                if !std::mem::replace(&mut self.is_failing, true) {
-                    tracing::warn!(folder = ?self.folder.path, %error, "cannot store peers: retrying");
-                }
+                tracing::warn!(folder = ?location.shown(), %error, "cannot store peers: retrying");
             }
         }
+        self.is_failing = written.is_err();
         sleep(PAUSE).await;
     }
 }

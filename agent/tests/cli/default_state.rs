@@ -5,11 +5,14 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chitchat_admin::api::NodeCondition;
+use chitchat_test_support::wait::block_until;
 use serde_json::json;
 
 use crate::agent::{Agent, command};
 use crate::config::setting;
-use crate::process::{Ended, chitchat, run};
+use crate::process::{Ended, Running, chitchat, run};
+use crate::state::{files, has_peer};
 
 fn start(home: &Path, args: &[&str]) -> Agent {
     let folder = crate::short_folder();
@@ -34,13 +37,13 @@ fn assert_stored(ended: &Ended) {
 }
 
 #[track_caller]
-fn assert_not_stored(ended: &Ended, reason: &str) {
-    let has_warning = ended.err.contains("will not survive a restart");
-    assert!(ended.code == Some(0) && has_warning && ended.err.contains(reason), "{ended:?}");
+fn assert_refused(ended: Ended, reason: &str) {
+    let error = ended.failure(1);
+    assert!(error.contains(reason) && error.contains("no key is changed"), "{error}");
 }
 
 #[test]
-fn keys_survive_a_restart_in_private_files_but_peers_do_not() {
+fn keys_survive_a_restart_in_private_files_but_peers_on_loopback_do_not() {
     let home = crate::short_folder();
     let peer = Agent::start("peer", &[]);
     let agent = start(home.path(), &["--seeds", peer.addr(), "--key=role=web"]);
@@ -58,7 +61,7 @@ fn keys_survive_a_restart_in_private_files_but_peers_do_not() {
     assert!(directory.ends_with("test.a.4fb4d7dd7b5f73ac"), "{directory:?}");
     for path in paths(&directory).into_iter().chain([directory]) {
         let mode = path.metadata().expect("it exists").permissions().mode();
-        assert!(mode & 0o077 == 0 && !path.ends_with("peers.json"), "{path:?}: {mode:o}");
+        assert_eq!(mode & 0o077, 0, "{path:?}: {mode:o}");
     }
 }
 
@@ -79,14 +82,38 @@ fn nothing_is_created_before_the_first_persistent_write() {
 }
 
 #[test]
-fn storing_can_be_turned_off() {
-    for off in ["--state-dir=/dev/null", "--state-dir="] {
+fn storing_can_be_turned_off_but_not_by_an_empty_setting() {
+    for (flag, is_off) in [("--state-dir=/dev/null", true), ("--state-dir=", false)] {
         let home = crate::short_folder();
 
-        assert_stored(&start(home.path(), &[off]).run(&["set", "drain", "yes"]));
+        assert_stored(&start(home.path(), &[flag]).run(&["set", "drain", "yes"]));
 
-        assert_eq!(paths(home.path()), [] as [PathBuf; 0]);
+        assert_eq!(paths(home.path()).is_empty(), is_off, "{flag}");
     }
+}
+
+/// The peer advertises an IPv6 address, to which this agent cannot send.
+#[test]
+fn other_peers_are_stored_but_soon_neither_delay_the_node_nor_raise_a_problem() {
+    let home = crate::short_folder();
+    let agent = start(home.path(), &[]);
+    let peer = Agent::start("peer", &["--seeds", agent.addr(), "--advertise=[2001:db8::2]:7280"]);
+    let is_stored = || {
+        let parent = home.path().join(".local/state/chitchat");
+        parent.exists() && paths(&parent).iter().any(|it| has_peer(it, "2001:db8::2") == Some(true))
+    };
+    block_until("the peer is stored", is_stored);
+    drop((agent, peer));
+
+    let agent = start(home.path(), &[]);
+
+    assert!(agent.get("/v1/seeds").contains("2001:db8::2"));
+    block_until("the node is caught up", || {
+        let condition: NodeCondition =
+            serde_json::from_str(&agent.get("/v1/condition")).expect("JSON");
+        condition.caught_up && condition.problems.is_empty()
+    });
+    assert!(is_stored(), "the node keeps looking for it");
 }
 
 #[test]
@@ -123,19 +150,21 @@ fn each_cluster_and_node_has_its_own_directory_in_the_state_home() {
 }
 
 #[test]
-fn without_a_usable_home_a_change_applies_and_warns_until_it_can_be_stored() {
+fn without_a_usable_home_a_change_fails_until_it_can_be_stored() {
     let home = crate::short_folder();
     fs::write(home.path().join(".local"), "").expect("written");
     let agent = start(home.path(), &["--key=role=web"]);
 
-    for change in ["set drain yes", "set one=1 two=2", "delete role"] {
-        assert_not_stored(&agent.run(&change.split(' ').collect::<Vec<_>>()), ".local/state");
-    }
-    assert_stored(&agent.run(&["set", "two", "3", "--ttl=1h"]));
-    assert_eq!(agent.keys_of("a"), json!({"drain": "yes", "one": "1", "two": "3"}));
     assert_eq!(agent.get("/ready"), "ready\n");
     let doctor = agent.run(&["doctor"]);
     assert!(doctor.code == Some(0) && doctor.out.contains(".local/state"), "{doctor:?}");
+
+    for change in ["set drain yes", "set one=1 two=2", "delete role"] {
+        assert_refused(agent.run(&change.split(' ').collect::<Vec<_>>()), ".local/state");
+    }
+    assert_stored(&agent.run(&["set", "two", "3", "--ttl=1h"]));
+    assert_eq!(agent.keys_of("a"), json!({"role": "web", "two": "3"}));
+    assert_eq!(agent.get("/ready"), "ready: the state folder cannot be written\n");
 
     fs::remove_file(home.path().join(".local")).expect("removed");
     assert_stored(&agent.run(&["set", "drain", "yes"]));
@@ -145,7 +174,7 @@ fn without_a_usable_home_a_change_applies_and_warns_until_it_can_be_stored() {
 
 /// A limit on the size of files stands in for a full disk.
 #[test]
-fn on_a_full_disk_the_stored_keys_return_and_a_change_applies_and_warns() {
+fn on_a_full_disk_the_stored_keys_return_and_a_change_fails() {
     let [home, folder] = [(); 2].map(|()| crate::short_folder());
     assert_stored(&start(home.path(), &[]).run(&["set", "drain=yes", "role=web"]));
     let inner = command(folder.path(), "a");
@@ -154,15 +183,12 @@ fn on_a_full_disk_the_stored_keys_return_and_a_change_applies_and_warns() {
     limited.arg(inner.get_program()).args(inner.get_args()).arg("--transport=udp");
     let agent = Agent::start_command(limited.env("HOME", home.path()), folder);
 
-    assert_not_stored(&agent.run(&["set", "zone", "a"]), "too large");
+    assert_refused(agent.run(&["set", "drain=yes", "zone=a"]), "too large");
 
-    assert_eq!(agent.keys_of("a"), json!({"drain": "yes", "role": "web", "zone": "a"}));
-
-    assert_not_stored(&agent.run(&["set", "drain", "no"]), "too large");
+    let stored = json!({"drain": "yes", "role": "web"});
+    assert_eq!(agent.keys_of("a"), stored);
     drop(agent);
-
-    let restored = start(home.path(), &[]).keys_of("a");
-    assert_eq!(restored, json!({"role": "web"}), "an overwritten value must not return");
+    assert_eq!(start(home.path(), &[]).keys_of("a"), stored);
 }
 
 #[test]
@@ -179,35 +205,45 @@ fn a_directory_that_was_deleted_is_created_again() {
 }
 
 #[test]
-fn an_agent_that_overlaps_with_its_predecessor_has_the_keys_and_stores_once_that_is_gone() {
+fn a_second_agent_starts_without_the_keys_and_stores_once_the_first_is_gone() {
     let home = crate::short_folder();
     let first = start(home.path(), &[]);
-    assert_stored(&first.run(&["set", "drain=yes", "zone=a"]));
+    assert_stored(&first.run(&["set", "zone", "a"]));
 
     let second = start(home.path(), &[]);
-    assert_eq!(second.keys_of("a"), json!({"drain": "yes", "zone": "a"}));
-    assert_not_stored(&second.run(&["set", "tier", "b"]), "another agent");
+    assert_eq!(second.keys_of("a"), json!({}));
+    assert_refused(second.run(&["set", "tier", "b"]), "another agent");
 
     drop(first);
-    assert_stored(&second.run(&["delete", "drain"]));
+    assert_stored(&second.run(&["set", "tier", "b"]));
     drop(second);
-    assert_eq!(start(home.path(), &[]).keys_of("a"), json!({"zone": "a"}));
+    assert_eq!(start(home.path(), &[]).keys_of("a"), json!({"zone": "a", "tier": "b"}));
+}
+
+#[test]
+fn an_agent_waits_for_its_predecessor_to_release_the_directory() {
+    let [home, folder] = [(); 2].map(|()| crate::short_folder());
+    let first = start(home.path(), &[]);
+    assert_stored(&first.run(&["set", "zone", "a"]));
+    let mut second = command(folder.path(), "a");
+    let mut second = Running::start(second.env("HOME", home.path()).env_remove("XDG_STATE_HOME"));
+
+    second.log_line("opening the state directory");
+    drop(first);
+
+    second.log_line("restored the stored keys");
 }
 
 #[test]
 fn a_directory_in_a_newer_format_is_left_alone() {
     let home = crate::short_folder();
     assert_stored(&start(home.path(), &[]).run(&["set", "zone", "a"]));
-    let files = paths(&only_directory(home.path()));
-    for file in &files {
-        fs::write(file, r#"{"version":2}"#).expect("written");
-    }
+    fs::write(only_directory(home.path()).join("owner.json"), r#"{"version":3}"#).expect("written");
+    let before = files(home.path());
 
-    assert_not_stored(&start(home.path(), &[]).run(&["set", "zone", "b"]), "version 2");
+    assert_refused(start(home.path(), &[]).run(&["set", "zone", "b"]), "version 3");
 
-    for file in &files {
-        assert_eq!(fs::read_to_string(file).expect("a file"), r#"{"version":2}"#);
-    }
+    assert!(files(home.path()) == before);
 }
 
 #[test]
@@ -225,7 +261,7 @@ fn a_directory_of_another_user_is_neither_read_nor_written() {
     let agent = start(home.path(), &[]);
 
     assert_eq!(agent.keys_of("a"), json!({}));
-    assert_not_stored(&agent.run(&["set", "zone", "b"]), "another user");
+    assert_refused(agent.run(&["set", "zone", "b"]), "another user");
 }
 
 #[test]
@@ -237,7 +273,7 @@ fn root_creates_nothing_in_the_home_of_another_user() {
     let home = crate::short_folder();
     chown(home.path(), Some(65_534), None).expect("the owner is set");
 
-    assert_not_stored(&start(home.path(), &[]).run(&["set", "zone", "a"]), "another user");
+    assert_refused(start(home.path(), &[]).run(&["set", "zone", "a"]), "another user");
 
     assert_eq!(paths(home.path()), [] as [PathBuf; 0]);
 }

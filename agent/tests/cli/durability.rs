@@ -6,54 +6,22 @@
 #![allow(clippy::print_stdout, reason = "it says what is skipped")]
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::Command;
 
 use chitchat_test_support::process::output;
+use chitchat_test_support::wait::block_until;
 use serde_json::json;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
-use crate::agent::{Agent, command};
+use crate::agent::Agent;
 use crate::config::Folder;
 use crate::handlers::send;
-use crate::process::Running;
+use crate::process::{Running, chitchat};
 use crate::state::start;
-
-use Call::{
-    RemoveJournal, RemoveKey, RenameJournal, RenameKey, RenameOwner, SyncDirectory, SyncFile,
-};
-
-/// A successful system call on the state directory.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Call {
-    SyncFile,
-    SyncDirectory,
-    RenameJournal,
-    RenameKey,
-    RenameOwner,
-    RemoveJournal,
-    RemoveKey,
-}
-
-impl Call {
-    /// Parses a line of strace's output.
-    fn parse(line: &str) -> Option<Call> {
-        let (name, arguments) = line.split_once('(')?;
-        let patterns = [
-            ("sync", "/.chitchat-staged-", SyncFile),
-            ("sync", "", SyncDirectory),
-            ("rename", ".journal", RenameJournal),
-            ("rename", "/key-", RenameKey),
-            ("rename", "/owner.json", RenameOwner),
-            ("unlink", ".journal", RemoveJournal),
-            ("unlink", "/key-", RemoveKey),
-        ];
-        patterns.into_iter().find_map(|(action, file, call)| {
-            (name.contains(action) && arguments.contains(file)).then_some(call)
-        })
-    }
-}
+use crate::state_faults::start_through;
+use crate::stored::{CONFIGURED, copy_of};
 
 /// Reports the test as skipped if strace is unavailable.
 fn has_strace() -> bool {
@@ -73,115 +41,167 @@ struct Traced {
 
 impl Traced {
     /// Starts an agent, or reports the test as skipped if strace is unavailable.
-    fn start(node: &str, state: &Path, args: &[&str]) -> Option<Traced> {
+    fn start(state: &Path, strace_args: &[&str], args: &[&str]) -> Option<Traced> {
         if !has_strace() {
             return None;
         }
 
         let trace = NamedTempFile::new().expect("a file");
         let mut strace = Command::new("strace");
-        strace.args(["-Dfyz", "--seccomp-bpf", "-etrace=/^(fsync|fdatasync|rename|unlink)"]);
-        strace.arg("-o").arg(trace.path());
-
-        let folder = crate::short_folder();
-        let agent = command(folder.path(), node);
-        strace.arg(agent.get_program()).args(agent.get_args()).args(args);
-        strace.args(["--transport=udp", "--state-dir"]).arg(state);
-        Some(Traced { agent: Agent::start_command(&mut strace, folder), trace })
+        strace.args(["-Dfy", "--seccomp-bpf", "-etrace=/^(fsync|fdatasync|rename)"]);
+        strace.arg("-o").arg(trace.path()).args(strace_args);
+        Some(Traced { agent: start_through(&mut strace, state, args), trace })
     }
 
-    /// Returns all calls so far. strace logs each one before it lets the agent continue.
-    fn calls(&self) -> Vec<Call> {
-        fs::read_to_string(&self.trace).expect("a trace").lines().filter_map(Call::parse).collect()
+    /// Returns all calls so far, such as `sync state.db`, with the last name in their arguments.
+    /// strace logs each one before it lets the agent continue.
+    fn calls(&self) -> Vec<String> {
+        let parse = |line: &str| {
+            let (name, arguments) = line.split_once('(')?;
+            let file = arguments.rsplit_once('/')?.1.split(['"', '>']).next()?;
+            Some(format!("{} {file}", if name.contains("sync") { "sync" } else { "rename to" }))
+        };
+        fs::read_to_string(&self.trace).expect("a trace").lines().filter_map(parse).collect()
     }
 
     /// Runs a command, and returns the calls that the agent has made by the time it exits.
-    fn calls_of(&self, args: &[&str]) -> Vec<Call> {
+    fn calls_of(&self, args: &[&str]) -> Vec<String> {
         let earlier = self.calls().len();
         self.agent.run(args).success();
         self.calls().split_off(earlier)
+    }
+
+    /// Asserts that these calls were made in this order.
+    #[track_caller]
+    fn assert_order(&self, expected: &[&str]) {
+        let calls = self.calls();
+        let mut rest = calls.iter();
+        assert!(expected.iter().all(|step| rest.any(|call| call == step)), "{calls:#?}");
+    }
+}
+
+/// A state directory whose syncs are only tampered with once it has got another name.
+struct Disk(TempDir);
+
+impl Disk {
+    fn start(&self, injection: &str, args: &[&str]) -> Option<Traced> {
+        let [link, sound, faulty] =
+            ["link", "sound", "faulty"].map(|name| self.0.path().join(name));
+        fs::create_dir(&sound).expect("created");
+        symlink(&sound, &link).expect("linked");
+
+        let log = format!("-P{}/state.db-wal", faulty.display());
+        Traced::start(&link, &[&log, &format!("-einject=fsync,fdatasync:{injection}")], args)
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        let [link, from, to] = ["link", from, to].map(|name| self.0.path().join(name));
+        fs::rename(from, &to).expect("moved");
+        fs::remove_file(&link).expect("removed");
+        symlink(to, link).expect("linked");
     }
 }
 
 #[test]
 fn a_change_is_synced_before_its_command_returns() {
-    let state = crate::short_folder();
-    let Some(traced) = Traced::start("a", state.path(), &[]) else { return };
+    let parent = crate::short_folder();
+    let Some(traced) = Traced::start(&parent.path().join("new/state"), &[], &[]) else { return };
+    traced.agent.run(&["set", "first", "1"]).success();
+    traced.assert_order(&[
+        "sync new",
+        "sync state.db.tmp",
+        "rename to state.db.new",
+        "sync owner.json.tmp",
+        "rename to owner.json",
+        "rename to state.db",
+        "sync state",
+    ]);
 
-    assert_eq!(traced.calls_of(&["set", "zone", "a"]), [SyncFile, RenameKey, SyncDirectory]);
-    assert_eq!(traced.calls_of(&["delete", "zone"]), [RemoveKey, SyncDirectory]);
+    for change in [&["set", "zone", "a"][..], &["set", "zone=b", "tier=b"], &["delete", "zone"]] {
+        assert!(traced.calls_of(change).contains(&"sync state.db-wal".to_owned()), "{change:?}");
+    }
 }
 
 #[test]
-fn the_keys_of_a_batch_change_only_while_its_journal_is_on_disk() {
-    let state = crate::short_folder();
-    let Some(traced) = Traced::start("a", state.path(), &[]) else { return };
+fn the_import_is_on_disk_before_the_old_files_move() {
+    let state = copy_of("0.2.0/state");
+    let sync_directory = format!("sync {}", state.path().file_name().expect("a name").display());
+    let Some(traced) = Traced::start(state.path(), &[], &CONFIGURED) else { return };
 
-    let steps: [&[Call]; 4] = [
-        &[SyncFile, SyncFile, SyncFile],
-        &[RenameJournal, SyncDirectory],
-        &[RenameKey, RenameKey, SyncDirectory],
-        &[RemoveJournal, SyncDirectory],
-    ];
-    assert_eq!(traced.calls_of(&["set", "zone=a", "tier=b"]), steps.concat());
-}
+    traced.agent.run(&["set", "zone", "b"]).success();
 
-#[test]
-fn only_values_that_are_not_stored_yet_are_written() {
-    let state = crate::short_folder();
-    start(state.path(), &[]).run(&["set", "zone=a", "tier=b"]).success();
-    let Some(traced) = Traced::start("a", state.path(), &[]) else { return };
-    let one_write = [SyncFile, RenameKey, SyncDirectory];
-
-    assert_eq!(traced.calls_of(&["set", "zone=a", "tier=b"]), [SyncDirectory]);
-    assert_eq!(traced.calls_of(&["set", "zone=a", "tier=c"]), one_write);
-    assert_eq!(traced.calls_of(&["set", "tier", "c"]), [SyncDirectory]);
-
-    traced.agent.run(&["set", "tier", "c", "--ttl=1h"]).success();
-    assert_eq!(traced.calls_of(&["set", "tier", "c"]), one_write);
-}
-
-#[test]
-fn a_reload_removes_stored_keys_only_while_its_journal_is_on_disk() {
-    let config = Folder::with("");
-    let state = crate::short_folder();
-    let flag = format!("--config={}", config.file().display());
-    let Some(mut traced) = Traced::start("a", state.path(), &[&flag]) else { return };
-    traced.agent.run(&["set", "zone=a", "tier=a"]).success();
-    let earlier = traced.calls().len();
-
-    fs::write(config.file(), "keys = { zone = 'b', tier = 'b' }").expect("written");
-    traced.agent.process.signal("HUP");
-    traced.agent.process.log_line("configuration reloaded");
-
-    let steps: [&[Call]; 3] = [
-        &[SyncFile, RenameJournal, SyncDirectory],
-        &[RemoveKey, RemoveKey, SyncDirectory],
-        &[RemoveJournal, SyncDirectory],
-    ];
-    assert_eq!(traced.calls()[earlier..], steps.concat());
+    traced.assert_order(&[
+        "sync state.db.tmp",
+        "rename to state.db.new",
+        &sync_directory,
+        "sync format-1",
+        "rename to owner.json",
+        &sync_directory,
+        "rename to peers.json",
+        "sync format-1",
+        "rename to state.db",
+        &sync_directory,
+    ]);
 }
 
 #[test]
 fn the_keys_of_another_node_are_set_aside_on_disk_before_the_owner_changes() {
     let state = crate::short_folder();
-    start(state.path(), &[]).run(&["set", "zone", "a"]).success();
+    let sync_directory = format!("sync {}", state.path().file_name().expect("a name").display());
+    let other = Agent::start("b", &[&format!("--state-dir={}", state.path().display())]);
+    other.run(&["set", "zone", "b"]).success();
+    drop(other);
+    let Some(traced) = Traced::start(state.path(), &[], &[]) else { return };
 
-    let Some(traced) = Traced::start("b", state.path(), &[]) else { return };
+    traced.agent.run(&["set", "zone", "a"]).success();
 
-    let steps = [[RenameKey, SyncDirectory, SyncDirectory], [SyncFile, RenameOwner, SyncDirectory]];
-    assert_eq!(traced.calls(), steps.concat());
+    traced.assert_order(&["rename to state.db", &sync_directory, "rename to owner.json"]);
 }
 
 #[test]
-fn a_key_that_the_configuration_replaces_is_removed_on_disk_at_startup() {
-    let state = crate::short_folder();
-    start(state.path(), &[]).run(&["set", "zone", "a"]).success();
+fn a_failed_sync_fails_the_change_which_a_restart_does_not_bring_back() {
+    let disk = Disk(crate::short_folder());
+    let Some(Traced { agent, .. }) = disk.start("error=EIO", &[]) else { return };
+    agent.run(&["set", "zone", "a"]).success();
+    disk.rename("sound", "faulty");
 
-    let Some(traced) = Traced::start("a", state.path(), &["--key", "zone=b"]) else { return };
+    assert!(agent.run(&["set", "zone=b", "tier=b"]).failure(1).contains("disk I/O error"));
 
-    assert_eq!(traced.calls(), [RemoveKey, SyncDirectory]);
-    assert_eq!(traced.agent.keys_of("a"), json!({"zone": "b"}));
+    assert_eq!(agent.keys_of("a"), json!({"zone": "a"}));
+    drop(agent);
+    assert_eq!(start(&disk.0.path().join("link"), &[]).keys_of("a"), json!({"zone": "a"}));
+}
+
+#[test]
+fn only_stored_writes_wait_for_a_disk_that_hangs() {
+    let (config, disk) = (Folder::with("keys.role = 'a'"), Disk(crate::short_folder()));
+    let flag = format!("--config={}", config.file().display());
+    let Some(mut traced) = disk.start("delay_enter=2000s", &[&flag]) else { return };
+    traced.agent.run(&["set", "web", "stored"]).success();
+    disk.rename("sound", "faulty");
+    let socket = traced.agent.socket();
+    let _stored = Running::start(chitchat(["set", "note", "1", "--socket"]).arg(&socket));
+    block_until("the sync has begun", || !traced.calls().is_empty());
+    let agent = &mut traced.agent;
+
+    agent.run(&["set", "lease", "1", "--ttl", "1h"]).success();
+    let mut hold = chitchat(["hold", "web", "held", "--", "sleep", "600"]);
+    let _hold = Running::start(hold.env("CHITCHAT_ADMIN_SOCKET", socket));
+    block_until("the key is held", || agent.keys_of("a")["web"] == "held");
+    fs::write(config.file(), "keys.role = 'b'").expect("written");
+    agent.process.signal("HUP");
+    agent.process.log_line("configuration reloaded");
+
+    assert_eq!(agent.keys_of("a"), json!({"lease": "1", "role": "b", "web": "held"}));
+}
+
+#[test]
+fn the_start_waits_for_no_sync() {
+    let state = copy_of("0.2.0/state");
+    let hang = ["-einject=fsync,fdatasync:delay_enter=2000s"];
+    let Some(traced) = Traced::start(state.path(), &hang, &CONFIGURED) else { return };
+
+    assert_eq!(traced.agent.keys_of("a"), crate::stored::keys_of_sample());
 }
 
 #[test]

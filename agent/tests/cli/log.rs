@@ -99,7 +99,7 @@ fn lines_in_the_journal_have_their_priority() {
             lines.map(|line| &line[..3]).collect::<Vec<_>>()
         };
         assert_eq!(priority("CHITCHAT_SEEDZ"), ["<4>"], "{log}");
-        assert_eq!(priority("state directory"), ["<3>"], "{log}");
+        assert_eq!(priority("state directory"), ["<6>", "<3>"], "{log}");
         assert_eq!(priority("/dev/zero: not a directory"), ["<3>"], "{log}");
     }
 }

@@ -33,6 +33,7 @@ mod installed;
 mod join;
 mod joining;
 mod keys;
+mod kills;
 mod leaks;
 mod leave;
 mod log;

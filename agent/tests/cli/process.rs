@@ -78,7 +78,10 @@ impl Ended {
     #[track_caller]
     pub(crate) fn failure(self, code: i32) -> String {
         assert_eq!(self.code, Some(code), "{self:?}");
-        let text = self.err.strip_prefix("chitchat: ").unwrap_or_else(|| panic!("{self:?}"));
+        // An agent logs this before it can fail to use its disk.
+        let has_opened = |(first, _): &(&str, &str)| first.contains("opening the state directory");
+        let err = self.err.split_once('\n').filter(has_opened).map_or(&*self.err, |(_, rest)| rest);
+        let text = err.strip_prefix("chitchat: ").unwrap_or_else(|| panic!("{self:?}"));
         assert_eq!(text.trim_end().lines().count(), 1, "{text}");
         text.trim_end().to_owned()
     }

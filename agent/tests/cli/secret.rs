@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::agent::Agent;
 use crate::process::{Ended, Running, chitchat, run};
+use crate::state::has_peer;
 
 const SECRET_FILE: &str = "secret_file = 'secret'\n";
 const CA: &str = "tls.ca = 'ca.pem'\n";
@@ -336,8 +337,7 @@ fn a_cluster_without_its_seed_survives_a_new_secret_for_all_at_once() {
     let mut seed = Member::start("seed", "quic", &old, None);
     let members = ["a", "b"].map(|id| Member::start(id, "quic", &old, Some(&seed)));
     let stores = |member: &Member, text: &str| {
-        let file = member.folder.path().join("state/peers.json");
-        fs::read_to_string(file).is_ok_and(|stored| stored.contains(text))
+        has_peer(&member.folder.path().join("state"), text) == Some(true)
     };
     let [a, b] = &members;
     block_until("each has stored the other", || stores(a, &b.addr) && stores(b, &a.addr));
@@ -371,8 +371,7 @@ fn a_node_keeps_reporting_that_it_rejects_the_peers_that_it_has_removed() {
     let a = Member::start("a", "quic", &secret, None);
     let _b = Member::start("b", "quic", &secret, Some(&a));
     block_until("the peer is stored with its address", || {
-        let stored = fs::read_to_string(a.folder.path().join("state/peers.json"));
-        stored.is_ok_and(|stored| stored.contains("127.0.0.1"))
+        has_peer(&a.folder.path().join("state"), "127.0.0.1") == Some(true)
     });
 
     fs::write(a.folder.path().join("secret"), new_secret()).expect("written");

@@ -2,20 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::mpsc;
-use std::time::Duration;
 
-use chitchat_test_support::size::quick_or_full;
-use chitchat_test_support::wait::{BLOCKING_LIMIT, block_until, finishes};
+use chitchat_test_support::wait::block_until;
+use rusqlite::{Connection, OpenFlags};
 use serde_json::{Value, json};
 
-use crate::agent::{Agent, command, detecting};
-use crate::config::Folder;
-use crate::process::{chitchat, run};
+use crate::agent::{Agent, command, detecting, silent_address};
+use crate::config::{Folder, setting};
+use crate::doctor::assert_found;
+use crate::process::{Running, chitchat, run};
 
 pub(crate) fn start(state: &Path, args: &[&str]) -> Agent {
     Agent::start("a", &[&["--state-dir", state.to_str().expect("text")], args].concat())
@@ -25,10 +21,34 @@ fn keys(agent: &Agent) -> Value {
     agent.run(&["members", "a", "--json"]).json()["keys"].take()
 }
 
-/// Without the file that names the owner.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let all = folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path());
-    all.filter(|file| !file.ends_with("owner.json")).collect()
+/// The content of all files in a directory, and below it.
+pub(crate) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path());
+    let read = |path: PathBuf| match fs::read(&path) {
+        Ok(content) => BTreeMap::from([(path, content)]),
+        Err(_) => files(&path),
+    };
+    paths.flat_map(read).collect()
+}
+
+/// Whether a running agent has stored a peer with this text in its addresses. `None` if its database
+/// cannot be read yet.
+pub(crate) fn has_peer(state: &Path, text: &str) -> Option<bool> {
+    let uri = format!("file:{}/state.db?readonly_shm=1", state.display());
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
+    let query = "SELECT count(*) > 0 FROM entries WHERE kind = 'peer' AND instr(value, ?1)";
+    Connection::open_with_flags(uri, flags).ok()?.query_row(query, [text], |row| row.get(0)).ok()
+}
+
+pub(crate) fn write_format_1(file: &Path, data: &Value) {
+    let checksum = &blake3::hash(data.to_string().as_bytes()).to_hex()[..32];
+    let content = json!({"version": 1, "checksum": checksum, "data": data});
+    fs::write(file, content.to_string()).expect("written");
+}
+
+pub(crate) fn stop(mut agent: Agent) {
+    agent.process.signal("TERM");
+    assert_eq!(agent.process.wait(), Some(0));
 }
 
 #[test]
@@ -51,9 +71,7 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
         agent.run(&change.split(' ').collect::<Vec<_>>()).success();
     }
     agent.run(&["set", "drain", &"x".repeat(70_000)]).failure(1);
-    block_until("the peer is stored", || {
-        fs::read_to_string(state.join("peers.json")).is_ok_and(|text| text.contains(peer.addr()))
-    });
+    block_until("the peer is stored", || has_peer(state, peer.addr()) == Some(true));
     // The agent returns on another port, so the peer cannot find it.
     seed.process.signal("STOP");
     peer.process.signal("STOP");
@@ -73,92 +91,8 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
     agent.until_alive(2);
 }
 
-/// Whether the agent has acknowledged the write.
-fn put(socket: &Path, key: &str, value: u64) -> bool {
-    send(socket, &format!("PUT /v1/keys/{key}"), &format!("{value:09}"))
-}
-
-fn send(socket: &Path, line: &str, body: &str) -> bool {
-    let request = format!("{line} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    let mut status = [0; 12];
-    let exchanged = UnixStream::connect(socket).and_then(|mut stream| {
-        stream.write_all(request.as_bytes())?;
-        stream.read_exact(&mut status)
-    });
-    exchanged.is_ok() && status.ends_with(b"200")
-}
-
 #[test]
-fn kills_during_writes_lose_no_acknowledged_key() {
-    let folder = crate::short_folder();
-    let mut acknowledged = BTreeMap::<String, u64>::new();
-    for round in (0..=200).step_by(quick_or_full(10, 1)) {
-        let mut agent = start(folder.path(), &[]);
-        let restored = keys(&agent);
-        for (key, least) in &acknowledged {
-            let value = restored[key].as_str().and_then(|value| value.parse().ok());
-            assert!(value >= Some(*least), "round {round}: {key} is {value:?}, and was {least}");
-        }
-        let (sender, writes) = mpsc::channel();
-        for writer in 0..2 {
-            let (socket, sender) = (agent.socket(), sender.clone());
-            std::thread::spawn(move || {
-                for value in round * 1_000_000.. {
-                    let key = format!("{writer}/{}", value % 17);
-                    if !put(&socket, &key, value) || sender.send((key, value)).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        acknowledged.extend([writes.recv_timeout(BLOCKING_LIMIT).expect("a write succeeds")]);
-        // Varies the step of a write at which the kill arrives.
-        std::thread::sleep(Duration::from_micros(round * 20));
-        agent.process.kill();
-        acknowledged.extend(writes);
-    }
-    let _agent = start(folder.path(), &[]);
-    assert!(files(folder.path()).iter().all(|file| file.extension() == Some("json".as_ref())));
-}
-
-#[test]
-fn a_kill_leaves_all_or_none_of_several_keys() {
-    let folder = crate::short_folder();
-    // Each change replaces the values of 6 keys, and moves a mark from one key to another.
-    let state = |number: u64| -> BTreeMap<String, String> {
-        let keys = (0..6).map(|key| key.to_string()).chain([format!("mark-{}", number % 2)]);
-        keys.map(|key| (key, number.to_string())).collect()
-    };
-    let mut acknowledged = 0;
-    for round in 0..quick_or_full(8, 24) {
-        let mut agent = start(folder.path(), &[]);
-        let restored = keys(&agent);
-        let number = restored["0"].as_str().map_or(0, |it| it.parse().expect("a number"));
-        assert!(number >= acknowledged, "round {round}");
-        assert!(round == 0 || restored == json!(state(number)), "round {round}: {restored}");
-        let (socket, (sender, writes)) = (agent.socket(), mpsc::channel());
-        std::thread::spawn(move || {
-            (number + 1..).all(|number| {
-                let mark = format!("mark-{}", (number + 1) % 2);
-                let body = json!({"set": state(number), "delete": [mark]}).to_string();
-                send(&socket, "POST /v1/keys", &body) && sender.send(number).is_ok()
-            })
-        });
-        acknowledged = writes.recv_timeout(BLOCKING_LIMIT).expect("a write succeeds");
-        // Most kills should come while files are renamed.
-        let path = folder.path().to_owned();
-        finishes("a journal", move || {
-            let is_journal = |file: &PathBuf| file.extension() == Some("journal".as_ref());
-            while round % 4 > 0 && !files(&path).iter().any(is_journal) {}
-            agent.process.kill();
-        });
-        acknowledged = writes.iter().last().unwrap_or(acknowledged);
-    }
-}
-
-#[test]
-fn several_keys_with_a_time_to_live_are_not_stored() {
+fn keys_with_a_time_to_live_do_not_survive_a_kill() {
     let folder = crate::short_folder();
     start(folder.path(), &[]).run(&["set", "zone=a", "tier=b", "--ttl=1h"]).success();
     assert_eq!(keys(&start(folder.path(), &[])), json!({}));
@@ -233,88 +167,151 @@ fn a_configured_key_returns_after_a_time_to_live_or_a_hold() {
     assert_eq!(keys(&start(folder.path(), &args)), json!({"leased": "old", "held": "old"}));
 }
 
-/// An agent that is rolled back reads the files with these names, and ignores all others.
 #[test]
-fn files_of_keys_are_as_in_the_sample_of_version_1_and_deletions_have_their_own() {
+fn an_orderly_stop_keeps_long_lived_keys_once_unless_they_are_held() {
     let folder = crate::short_folder();
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/state-v1");
-    let agent = start(folder.path(), &["--key=role=indexer", "--key=zone=a"]);
+    let args = ["--key=drain=no"];
+    let agent = start(folder.path(), &args);
+    agent.run(&["set", "drain", "yes", "--ttl=2h"]).success();
+    agent.run(&["set", "brief", "1", "--ttl=4min"]).success();
+    let mut hold = chitchat(["hold", "--ttl=1h", "held", "1", "--", "sleep", "600"]);
+    let _hold = Running::start(hold.env("CHITCHAT_ADMIN_SOCKET", agent.socket()));
+    block_until("the key is held", || keys(&agent)["held"] == "1");
+    stop(agent);
 
-    agent.run(&["set", "drain=yes", "role=searcher", "zone=b"]).success();
-    agent.run(&["delete", "zone"]).success();
+    let agent = start(folder.path(), &args);
+    assert_eq!(keys(&agent), json!({"drain": "yes"}));
+    // It still has its time to live, or this stop would not store it again.
+    stop(agent);
+    let agent = start(folder.path(), &args);
+    assert_eq!(keys(&agent), json!({"drain": "yes"}));
 
-    let key_files = |folder: &Path| -> BTreeMap<_, _> {
-        let files = files(folder).into_iter();
-        let named = files.map(|file| (file.file_name().expect("a name").to_owned(), file));
-        named
-            .filter(|(name, _)| name.to_string_lossy().starts_with("key-"))
-            .map(|(name, file)| (name, fs::read_to_string(file).expect("text")))
-            .collect()
-    };
-    assert_eq!(key_files(folder.path()), key_files(&sample));
-}
-
-/// An agent that is rolled back does not remove a deletion when it stores the key.
-#[test]
-fn a_stored_value_wins_over_a_stored_deletion() {
-    let [deleted, set] = [(); 2].map(|()| crate::short_folder());
-    let args = ["--key=role=web"];
-    start(deleted.path(), &args).run(&["delete", "role"]).success();
-    start(set.path(), &args).run(&["set", "role", "db"]).success();
-    for file in files(set.path()) {
-        fs::copy(&file, deleted.path().join(file.file_name().expect("a name"))).expect("copied");
-    }
-
-    assert_eq!(keys(&start(deleted.path(), &args)), json!({"role": "db"}));
-}
-
-#[test]
-fn the_checksum_covers_the_stored_bytes_including_unknown_fields() {
-    let folder = crate::short_folder();
-    start(folder.path(), &[]).run(&["set", "drain", "no"]).success();
-    let data = r#"{"key":"drain","value":"yes","configured":null,"unknown":1}"#;
-    let checksum = &blake3::hash(data.as_bytes()).to_hex()[..32];
-    let content = format!(r#"{{"version":1,"checksum":"{checksum}","data":{data}}}"#);
-    fs::write(&files(folder.path())[0], content).expect("written");
-
-    assert_eq!(keys(&start(folder.path(), &[])), json!({"drain": "yes"}));
-}
-
-/// A limit on the size of files stands in for a full disk.
-#[test]
-fn a_set_that_cannot_be_stored_fails_and_changes_nothing() {
-    let [state, folder] = [(); 2].map(|()| crate::short_folder());
-    let inner = command(folder.path(), "a");
-    let mut limited = Command::new("/bin/sh");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$@\"", "sh"]).env_clear();
-    limited.arg(inner.get_program()).args(inner.get_args()).arg("--transport=udp");
-    let agent = Agent::start_command(limited.arg("--state-dir").arg(state.path()), folder);
-    agent.run(&["set", "k", "short"]).success();
-    agent.run(&["set", "k", &"x".repeat(9_000)]).failure(1);
-    assert_eq!((keys(&agent), files(state.path()).len()), (json!({"k": "short"}), 1));
+    agent.run(&["set", "zone", "a"]).success();
     drop(agent);
-    assert_eq!(keys(&start(state.path(), &[])), json!({"k": "short"}));
+    assert_eq!(keys(&start(folder.path(), &args)), json!({"drain": "no", "zone": "a"}));
 }
 
 #[test]
-fn files_that_are_damaged_or_exceed_a_limit_are_set_aside_and_reported() {
+fn a_change_that_the_node_refuses_is_not_stored() {
+    let folder = crate::short_folder();
+    let agent = start(folder.path(), &["--limits-max-bytes-per-node=4KiB"]);
+    agent.run(&["set", "kept=old", &format!("large={}", "x".repeat(2_500))]).success();
+
+    agent.run(&["set", "kept=new", &format!("second={}", "x".repeat(2_500))]).failure(1);
+
+    let before = keys(&agent);
+    drop(agent);
+    assert_eq!(keys(&start(folder.path(), &[])), before);
+}
+
+#[test]
+fn a_hold_replaces_a_stored_value_for_good() {
     let folder = crate::short_folder();
     let agent = start(folder.path(), &[]);
-    for (key, value) in [("good", "1"), ("flipped", "yes"), ("long", &"x".repeat(2_000))] {
-        agent.run(&["set", key, value]).success();
-    }
+    agent.run(&["set", "web", "stored"]).success();
+    let mut hold = chitchat(["hold", "web", "held", "--", "true"]);
+    run(hold.env("CHITCHAT_ADMIN_SOCKET", agent.socket())).success();
+
+    agent.run(&["set", "later", "1"]).success();
+
     drop(agent);
-    for file in files(folder.path()) {
-        fs::write(&file, fs::read_to_string(&file).expect("text").replace("yes", "yet"))
-            .expect("written");
+    assert_eq!(keys(&start(folder.path(), &[])), json!({"later": "1"}));
+}
+
+#[test]
+fn a_start_that_fails_changes_nothing() {
+    let [state, folder] = [(); 2].map(|()| crate::short_folder());
+    start(state.path(), &["--key=drain=no"]).run(&["set", "drain", "yes"]).success();
+    let (_taken, addr) = silent_address();
+    let before = files(state.path());
+
+    for node in ["a", "b"] {
+        let mut failing = chitchat(["agent", "--cluster=test", "--transport=udp", "--insecure"]);
+        failing.args(["--node", node, "--listen", &addr, "--state-dir"]).arg(state.path());
+        let ended = run(failing.arg("--admin-socket").arg(folder.path().join("socket")));
+        assert!(ended.code == Some(1) && ended.err.contains(&addr), "{ended:?}");
     }
-    fs::write(folder.path().join("peers.json"), "{\"vers").expect("written");
-    let mut agent = start(folder.path(), &["--limits-max-value-len=1500"]);
-    assert_eq!(keys(&agent), json!({"good": "1"}));
-    for _ in 0..3 {
-        agent.process.log_line(".aside-1");
+
+    assert!(files(state.path()) == before);
+}
+
+#[test]
+fn the_log_the_check_and_the_doctor_show_what_overrides_the_configuration() {
+    let [state, folder] = [(); 2].map(|()| crate::short_folder());
+    let args = ["--key=role=web", "--key=zone=a", "--key=tier=1"];
+    let check = || {
+        let mut check = command(folder.path(), "a");
+        let settings = run(check.args(args).arg("--check").arg("--state-dir").arg(state.path()));
+        let settings = settings.json();
+        ["role", "zone", "tier"].map(|key| setting(&settings, &format!("keys.{key}")).0.clone())
+    };
+    let effective = [json!(["db"]), json!([]), json!(["1"])];
+
+    let agent = start(state.path(), &args);
+    agent.run(&["set", "role=db", "other=1", "--delete", "zone"]).success();
+    assert_eq!(check(), effective);
+    assert_found(
+        &agent.run(&["doctor"]).out,
+        &["override", r#""role" is "db", "zone" is deleted"#],
+    );
+    drop(agent);
+
+    let before = files(state.path());
+    assert_eq!(check(), effective);
+    assert!(files(state.path()) == before);
+
+    let mut agent = start(state.path(), &args);
+    agent.process.log_line(state.path().to_str().expect("text"));
+    let restored = agent.process.log_line("restored the stored keys");
+    assert!(restored.contains(r#"count=3 overridden=["role", "zone"]"#), "{restored}");
+}
+
+#[test]
+fn a_stored_value_of_format_1_wins_over_a_deletion() {
+    let state = crate::short_folder();
+    let file = |prefix| state.path().join(format!("{prefix}-{}.json", "0".repeat(32)));
+    write_format_1(&file("deleted"), &json!({"key": "role", "configured": "web"}));
+    write_format_1(
+        &file("key"),
+        &json!({"key": "role", "value": "db", "configured": "web", "x": 1}),
+    );
+
+    let agent = start(state.path(), &["--key=role=web"]);
+    assert_eq!(keys(&agent), json!({"role": "db"}));
+    agent.run(&["set", "zone", "a"]).success();
+    drop(agent);
+    assert_eq!(keys(&start(state.path(), &["--key=role=web"])), json!({"role": "db", "zone": "a"}));
+}
+
+#[test]
+fn values_that_exceed_a_limit_are_set_aside_and_leave_room_for_the_keys_of_the_agent() {
+    let [state, folder] = [(); 2].map(|()| crate::short_folder());
+    let agent = start(state.path(), &[]);
+    let many: BTreeMap<_, _> = (0..999).map(|number| (format!("k{number}"), "v")).collect();
+    assert!(crate::kills::send(&agent.socket(), &json!({"set": many})));
+    agent.run(&["set", "a", &"x".repeat(2_000)]).success();
+    drop(agent);
+
+    let mut limited = command(folder.path(), "a");
+    limited.args(["--limits-max-value-len=1500", "--limits-max-keys-per-node=100"]);
+    limited.args(["--admin-http=0.0.0.0:0", "--state-dir"]).arg(state.path());
+    let mut agent = Agent::start_command(&mut limited, folder);
+
+    let restored = keys(&agent);
+    assert_eq!(
+        [&restored["k0"], &restored["k998"], &restored["a"]],
+        [&json!("v"), &Value::Null, &Value::Null]
+    );
+    assert!(restored[chitchat_admin::api::METRICS_PORT].is_string(), "{restored}");
+    agent.process.log_line("exceed a limit");
+    agent.process.log_line("state.db.aside-1");
+    stop(agent);
+
+    for suffix in ["", "-wal"] {
+        let file = |name| state.path().join(format!("{name}{suffix}"));
+        fs::rename(file("state.db.aside-1"), file("state.db")).expect("moved");
     }
-    assert_eq!(files(folder.path()).len(), 4);
+    assert_eq!(keys(&start(state.path(), &[])).as_object().expect("keys").len(), 1_000);
 }
 
 #[test]
@@ -325,24 +322,46 @@ fn a_second_agent_and_a_newer_format_are_rejected() {
     let first = start(state.path(), &[]);
     assert!(run(&mut second).failure(1).contains("another agent"));
     drop(first);
-    let file = state.path().join("peers.json");
-    fs::write(&file, r#"{"version":2}"#).expect("written");
-    assert!(run(&mut second).failure(1).contains("version 2"));
-    assert_eq!(files(state.path()), [file]);
+
+    // On NFS, only the lock of the file reaches other hosts.
+    let lock = fs::File::open(state.path().join("lock")).expect("a file");
+    rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("locked");
+    assert!(run(&mut second).failure(1).contains("another agent"));
+
+    fs::remove_file(state.path().join("lock")).expect("removed");
+    fs::write(state.path().join("owner.json"), r#"{"version":3}"#).expect("written");
+    let before = files(state.path());
+    assert!(run(&mut second).failure(1).contains("version 3"));
+    assert!(files(state.path()) == before);
 }
 
 /// Never change the sample. Its peer has an IPv6 address, to which this agent cannot send.
 #[test]
 fn the_sample_of_version_1_opens() {
-    let folder = crate::short_folder();
-    for file in files(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1").as_ref()) {
-        fs::copy(&file, folder.path().join(file.file_name().expect("a name"))).expect("copied");
-    }
+    let folder = crate::stored::copy_of("../state-v1");
     let agent = start(folder.path(), &["--key=role=indexer"]);
     assert_eq!(keys(&agent), json!({"drain": "yes", "role": "searcher"}));
     assert!(agent.get("/v1/seeds").contains("[2001:db8::7]:7280"));
+
     agent.run(&["delete", "drain"]).success();
-    assert_eq!(files(folder.path()).len(), 2);
+    drop(agent);
+    assert_eq!(keys(&start(folder.path(), &["--key=role=indexer"])), json!({"role": "searcher"}));
+}
+
+#[test]
+fn stored_peers_can_be_forgotten_by_id_and_by_address() {
+    let folder = crate::short_folder();
+    let peers = json!({"b": ["[2001:db8::2]:7280"], "c": ["[2001:db8::3]:7280"]});
+    write_format_1(&folder.path().join("peers.json"), &peers);
+    let agent = start(folder.path(), &[]);
+
+    agent.run(&["forget", "d"]).failure(4);
+    agent.run(&["forget", "b"]).success();
+    agent.run(&["forget", "[2001:db8::3]:7280"]).success();
+
+    agent.run(&["members"]).success();
+    drop(agent);
+    assert!(!start(folder.path(), &[]).get("/v1/seeds").contains("2001:db8"));
 }
 
 #[test]
@@ -360,9 +379,7 @@ fn an_agent_without_seeds_says_that_it_waits_for_stored_peers() {
 fn a_stored_peer_with_a_private_address_is_no_seed_at_its_public_one() {
     let folder = crate::short_folder();
     let data = json!({"b": ["[2001:db8::2]:7280", "[fd00::2]:7280"], "c": ["[2001:db8::3]:7280"]});
-    let checksum = &blake3::hash(data.to_string().as_bytes()).to_hex()[..32];
-    let file = json!({"version": 1, "checksum": checksum, "data": data});
-    fs::write(folder.path().join("peers.json"), file.to_string()).expect("written");
+    write_format_1(&folder.path().join("peers.json"), &data);
     let seeds: Value =
         serde_json::from_str(&start(folder.path(), &[]).get("/v1/seeds")).expect("JSON");
     assert_eq!(seeds["seeds"], json!(["[fd00::2]:7280", "[2001:db8::3]:7280"]));
@@ -374,14 +391,15 @@ fn peers_that_have_left_are_dropped_from_the_folder() {
     let file = folder.path().join("peers.json");
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1/peers.json");
     fs::copy(sample, &file).expect("copied");
-    let is_stored = |addr: &str| fs::read_to_string(&file).expect("a file").contains(addr);
+    let is_stored = |addr: &str| has_peer(folder.path(), addr);
     let seed = Agent::start("seed", &[]);
     let seeds = ["--seeds", seed.addr()];
     let agent = start(folder.path(), &seeds);
     let peer = Agent::start("peer", &seeds);
-    block_until("the peer is stored", || is_stored(peer.addr()));
+    block_until("the peer is stored", || is_stored(peer.addr()) == Some(true));
     peer.process.signal("TERM");
-    block_until("the peer is dropped", || !is_stored(peer.addr()));
-    block_until("that of the last run is dropped", || !is_stored("2001:db8::7"));
-    assert!(is_stored(seed.addr()) && !agent.get("/v1/seeds").contains("2001:db8::7"));
+    block_until("the peer is dropped", || is_stored(peer.addr()) == Some(false));
+    block_until("that of the last run is dropped", || is_stored("2001:db8::7") == Some(false));
+    block_until("the seed is stored", || is_stored(seed.addr()) == Some(true));
+    assert!(!agent.get("/v1/seeds").contains("2001:db8::7"));
 }

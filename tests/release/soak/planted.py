@@ -1,7 +1,9 @@
 """Faults that must fail the soak, to test its checks. Each is repeated in every episode."""
 
 import signal
+import sqlite3
 import time
+from contextlib import closing
 
 from . import load
 from .harness import Harness
@@ -11,12 +13,11 @@ def lost_write(harness: Harness) -> None:
     """A disk loses an acknowledged write in a crash."""
     node = harness.nodes[-1]
     state = harness.cluster.folder / f"{node.name}.state"
-    before = set(state.glob("key-*"))
     harness.change(node, {"planted": "acknowledged"}, [])
     harness.stopped.add(node.name)
     harness.kill(node)
-    for file in set(state.glob("key-*")) - before:
-        file.unlink()
+    with closing(sqlite3.connect(state / "state.db")) as database, database:
+        database.execute("DELETE FROM entries WHERE key = 'planted'")
     harness.start(node)
 
 

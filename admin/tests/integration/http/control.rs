@@ -1,8 +1,6 @@
 //! Routes that change state.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -11,7 +9,7 @@ use axum::http::{Request, StatusCode};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle, Limits, NodeStatus};
 use chitchat_admin::api::{KeysChanged, Left, WriteResult};
-use chitchat_admin::{Access, Admin, KeyStore, KeyWrite, Persistence, control_router, router};
+use chitchat_admin::{control_router, router};
 use serde_json::json;
 use tower::ServiceExt as _;
 
@@ -289,55 +287,16 @@ async fn several_keys_change_together_or_not_at_all() {
     assert_eq!(a.get("tier"), None);
 }
 
-/// Records changes. It rejects the key `full`, and applies `volatile` without storing it.
-#[derive(Default)]
-struct Store(Mutex<Vec<String>>);
-
-impl KeyStore for Store {
-    fn write(
-        &self,
-        changes: &[(&str, KeyWrite<'_>)],
-        apply: &mut dyn FnMut() -> bool,
-    ) -> io::Result<Persistence> {
-        let has_key = |name| changes.iter().any(|(key, _)| *key == name);
-        if has_key("full") {
-            return Err(io::Error::other("no room"));
-        }
-
-        let mut stored = self.0.lock().expect("a lock");
-        let is_applied = apply();
-        if has_key("volatile") {
-            return Ok(Persistence::NotStored("no disk".to_owned()));
-        }
-        if is_applied {
-            stored.extend(changes.iter().map(|(key, write)| format!("{key}: {write:?}")));
-        }
-        Ok(Persistence::Stored)
-    }
-}
-
 #[tokio::test(start_paused = true)]
-async fn a_key_changes_only_if_both_the_store_and_the_node_accept_it() {
+async fn null_counts_as_an_empty_part_of_a_batch() {
     let [a, _b] = cluster().await;
-    let store = Arc::new(Store::default());
-    let app = Admin::new(a.clone(), Some(store.clone())).control_router(Access::default());
+    let app = control_router(a.clone());
 
-    for (method, uri, body, expected) in [
-        ("PUT", "/v1/keys/zone", "a", StatusCode::OK),
-        ("PUT", "/v1/keys/lease?ttl=1h", "a", StatusCode::OK),
-        ("DELETE", "/v1/keys/role", "", StatusCode::OK),
-        ("PUT", "/v1/keys/%00k", "a", StatusCode::BAD_REQUEST),
-        ("PUT", "/v1/keys/full", "a", StatusCode::INSUFFICIENT_STORAGE),
-        ("POST", "/v1/keys", r#"{"delete": ["zone", "full"]}"#, StatusCode::INSUFFICIENT_STORAGE),
-    ] {
-        assert_eq!(ask(&app, method, uri, body).await.0, expected, "{method} {uri}");
+    for body in
+        [r#"{"set": {"zone": "a"}, "delete": null}"#, r#"{"set": null, "delete": ["role"]}"#]
+    {
+        assert_eq!(ask(&app, "POST", "/v1/keys", body).await.0, StatusCode::OK, "{body}");
     }
 
-    let (_, written) = ask(&app, "PUT", "/v1/keys/volatile", "a").await;
-    assert!(written.contains(r#""not_stored":"no disk""#), "{written}");
-
-    let stored = [r#"zone: Set("a")"#, "lease: Temporary", "role: Delete"];
-    assert_eq!(*store.0.lock().expect("a lock"), stored);
-    let are_set = ["zone", "lease", "role", "full"].map(|key| a.get(key).is_some());
-    assert_eq!(are_set, [true, true, false, false]);
+    assert_eq!([a.get("zone"), a.get("role")], [Some("a".into()), None]);
 }

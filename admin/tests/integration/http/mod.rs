@@ -24,3 +24,4 @@ mod targets;
 mod transfers;
 mod values;
 mod watch;
+mod writer;

@@ -72,7 +72,7 @@ async fn a_first_node_reports_its_stored_peers_for_as_long_as_they_are_missing()
         let [problem] = &problems[..] else { panic!("{problems:?}") };
         assert_eq!(problem.reason, "no stored peer has responded");
         assert_eq!((problem.kind, problem.details.as_deref()), (ProblemKind::Alone, Some(STORED)));
-        for advice in ["a stored peer is running", "transport", "firewall", "7280", "peers.json"] {
+        for advice in ["a stored peer is running", "transport", "firewall", "7280", "forget"] {
             assert!(problem.remedy.contains(advice), "{}", problem.remedy);
         }
         assert_eq!(problem.remedy.contains("a minute"), is_waiting, "{}", problem.remedy);

@@ -1,0 +1,110 @@
+//! Examines the state directory for `--check` and `doctor`, without changing or locking it.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::SystemTime;
+
+use rustix::fs::{Access, access};
+
+use super::contents::{Contents, overrides};
+use super::database::{self, Sharing};
+use super::directory::Location;
+use super::files::{self, unless_missing};
+use super::initial_keys::MAX_NAMED;
+use super::owner::{self, Claim, Owner};
+use crate::config::Config;
+use crate::exit::Failure;
+
+/// What a start would find.
+#[derive(Default)]
+pub(crate) struct Inspection {
+    pub(crate) warnings: Vec<String>,
+    /// The configured keys that a stored change overrides, with its value. `None` is a deletion.
+    pub(crate) overridden: BTreeMap<String, Option<String>>,
+}
+
+impl Inspection {
+    /// Names the overridden keys and their effective values, if there are any.
+    pub(crate) fn describe_overridden(&self) -> Option<String> {
+        const SHOWN_LEN: usize = 60;
+
+        let describe = |(key, value): (&String, &Option<String>)| match value {
+            Some(value) if value.len() > SHOWN_LEN => format!("{key:?} has {} bytes", value.len()),
+            Some(value) => format!("{key:?} is {value:?}"),
+            None => format!("{key:?} is deleted"),
+        };
+        let named: Vec<_> = self.overridden.iter().take(MAX_NAMED).map(describe).collect();
+        let more = if self.overridden.len() > MAX_NAMED { ", and more" } else { "" };
+        (!named.is_empty()).then(|| {
+            format!("stored changes override the configuration: {}{more}", named.join(", "))
+        })
+    }
+}
+
+/// Fails if a configured directory cannot be used.
+pub(crate) fn check(config: &Config) -> Result<Inspection, Failure> {
+    let mut inspection = Inspection::default();
+    let Some(location) = Location::of(&config.state_dir) else { return Ok(inspection) };
+    let examined = location.trusted_path().and_then(|path| {
+        // An agent starts with the keys of a directory that it cannot write.
+        let read = read(path, config, &mut inspection);
+        check_writable(path).and(read)
+    });
+    let Err(error) = examined else { return Ok(inspection) };
+
+    let path = location.shown();
+    let user = rustix::process::geteuid().as_raw();
+    let is_of_another_user = path.metadata().is_ok_and(|found| ![0, user].contains(&found.uid()));
+    let warning = if location.is_default() {
+        format!("writes without a time to live will fail: {}", location.explain(&error))
+    } else if error.kind() == ErrorKind::PermissionDenied && is_of_another_user {
+        let path = path.display();
+        format!("this user cannot write to the state directory {path}; run the check as its owner")
+    } else {
+        return Err(Failure::failed(location.explain(&error)));
+    };
+    inspection.warnings.push(warning);
+    Ok(inspection)
+}
+
+fn check_writable(path: &Path) -> io::Result<()> {
+    // The agent creates the directories that are missing.
+    let path = std::path::absolute(path)?;
+    let existing = path.ancestors().find(|above| above.symlink_metadata().is_ok());
+    files::probe(existing.unwrap_or(&path))?;
+
+    let file = path.join(database::FILE);
+    let writable = unless_missing(access(&file, Access::WRITE_OK).map_err(io::Error::from));
+    writable.map(drop).map_err(|error| files::about(&file, &error))
+}
+
+fn read(path: &Path, config: &Config, inspection: &mut Inspection) -> io::Result<()> {
+    // Invalid credentials are reported by their own check.
+    let tls = config.transport.tls().and_then(|files| files.check(&config.node, drop).ok());
+    let own = Owner::of(config, tls.as_ref());
+    let claim = Claim::read(path, &own)?;
+    let Contents { rows, damage, .. } = Contents::read(&claim, Sharing::Shared)?;
+
+    let shown = path.display();
+    if let Some(other) = claim.foreign_owner() {
+        inspection.warnings.push(format!(
+            "the state directory {shown} belongs to {}, so its keys and peers will be set aside at \
+             startup; to adopt them, delete {} in it",
+            other.as_seen_by(&own),
+            owner::FILE
+        ));
+    }
+    inspection.warnings.extend(damage.iter().take(MAX_NAMED).map(|damage| {
+        format!(
+            "the state directory {shown} has a damaged file, which will be set aside at startup: \
+             {damage}; check the disk, and the node's keys"
+        )
+    }));
+
+    let stored = overrides(&rows, &config.keys, SystemTime::now()).into_values();
+    let overriding = stored.filter(|row| row.configured.is_some() && row.value != row.configured);
+    inspection.overridden = overriding.map(|row| (row.key.clone(), row.value.clone())).collect();
+    Ok(())
+}

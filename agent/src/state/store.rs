@@ -1,0 +1,350 @@
+//! Writes to the state directory. Of a stored and a configured change of a key, the later one wins.
+//!
+//! Each write first does whatever the directory still needs. So a disk that was full or missing at
+//! the start is used as soon as it works, and nothing is confirmed before that.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use chitchat_admin::{KeyStore, KeyWrite};
+use tokio::sync::Notify;
+
+use super::contents;
+use super::database::{self, Database};
+use super::directory::{Directory, Location};
+use super::owner::Owner;
+use super::row::{Edit, Expiry, KeyValues, Kind, Row};
+
+/// A key and its new value in the configuration. `None` if it was removed there.
+pub(crate) type Change<'a> = (&'a str, Option<&'a str>);
+
+/// All methods that return an [`io::Result`] wait for the disk.
+pub(crate) struct Store {
+    pub(super) location: Location,
+    disk: Mutex<Disk>,
+    /// Never locked while the disk is used.
+    index: Mutex<Index>,
+    pub(super) has_written: Notify,
+}
+
+struct Disk {
+    /// It precedes `directory`, so that it is closed before the lock is released.
+    database: Option<Database>,
+    directory: Option<Directory>,
+    /// The agent has started without its default directory, which may be that of another agent.
+    is_declined: bool,
+    owner: Owner,
+    is_owner_written: bool,
+    /// The keys whose stored values the node has not accepted at its start.
+    rejected: BTreeSet<String>,
+    /// Undoes writes that the node has refused. It is only left here if that has failed.
+    undo: Vec<Edit>,
+}
+
+#[derive(Default)]
+struct Index {
+    configured: KeyValues,
+    /// The keys that have a row.
+    stored: HashMap<String, Stored>,
+    /// The error of the last attempt to write.
+    fault: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    /// It outlasts a temporary value, which must not bring the configured one back.
+    Deletion,
+    /// A value, or a row that is outdated.
+    Replaceable,
+}
+
+impl Index {
+    fn record(&mut self, row: &Row) {
+        if row.kind != Kind::Peer {
+            let stored = if self.is_deletion(row) { Stored::Deletion } else { Stored::Replaceable };
+            self.stored.insert(row.key.clone(), stored);
+        }
+    }
+
+    fn record_edits(&mut self, edits: &[Edit]) {
+        for edit in edits {
+            match edit {
+                Edit::Put(row) => self.record(row),
+                Edit::Remove(_, key) => drop(self.stored.remove(key)),
+                Edit::RemoveAll(_) => {}
+            }
+        }
+    }
+
+    fn is_deletion(&self, row: &Row) -> bool {
+        row.value.is_none() && row.is_current(&self.configured)
+    }
+
+    fn row(&self, kind: Kind, key: &str, value: Option<String>) -> Row {
+        Row { configured: self.configured.get(key).cloned(), ..Row::new(kind, key, value) }
+    }
+
+    /// Returns the edits that give `keys` the effect of `writes` on their `previous` rows.
+    fn edits<'a>(
+        &self,
+        keys: &BTreeSet<&'a str>,
+        previous: &BTreeMap<&'a str, Row>,
+        writes: impl Iterator<Item = &'a (&'a str, KeyWrite<'a>)>,
+    ) -> Vec<Edit> {
+        let mut rows = previous.clone();
+        for &(key, write) in writes {
+            let row = match write {
+                KeyWrite::Set(value) => Some(self.row(Kind::Key, key, Some(value.to_owned()))),
+                KeyWrite::Delete => {
+                    Some(self.row(Kind::Key, key, None)).filter(|it| it.configured.is_some())
+                }
+                KeyWrite::Temporary => rows.remove(key).filter(|row| self.is_deletion(row)),
+            };
+            match row {
+                Some(row) => rows.insert(key, row),
+                None => rows.remove(key),
+            };
+        }
+
+        let removal = |key: &str| Edit::Remove(Kind::Key, key.to_owned());
+        keys.iter().map(|key| rows.remove(key).map_or_else(|| removal(key), Edit::Put)).collect()
+    }
+}
+
+/// What the start has found.
+pub(super) struct Found<'a> {
+    /// `None` for a default directory that does not exist, or is declined.
+    pub(super) directory: Option<Directory>,
+    pub(super) is_declined: bool,
+    pub(super) rows: &'a [Row],
+}
+
+impl Store {
+    pub(super) fn new(
+        location: Location,
+        owner: Owner,
+        configured: KeyValues,
+        Found { directory, is_declined, rows }: Found<'_>,
+    ) -> Store {
+        let mut index = Index { configured, ..Index::default() };
+        for row in rows {
+            index.record(row);
+        }
+
+        let disk = Disk {
+            database: None,
+            directory,
+            is_declined,
+            owner,
+            is_owner_written: false,
+            rejected: BTreeSet::new(),
+            undo: Vec::new(),
+        };
+        Store { location, disk: disk.into(), index: index.into(), has_written: Notify::new() }
+    }
+
+    /// Has the values of these keys set aside before the first write.
+    pub(super) fn reject(&self, keys: BTreeSet<String>) {
+        lock(&self.disk).rejected = keys;
+    }
+
+    /// Records changes of the configuration, which outdate the rows of their keys.
+    pub(crate) fn record_configured(&self, changes: &[Change<'_>]) {
+        let mut index = lock(&self.index);
+        for &(key, value) in changes {
+            match value {
+                Some(value) => index.configured.insert(key.to_owned(), value.to_owned()),
+                None => index.configured.remove(key),
+            };
+            if let Some(stored) = index.stored.get_mut(key) {
+                *stored = Stored::Replaceable;
+            }
+        }
+    }
+
+    /// Finds out whether the directory can be written now, and updates the fault.
+    pub(crate) fn probe(&self) -> io::Result<()> {
+        self.record_fault(self.with_database(&mut lock(&self.disk), Database::touch))
+    }
+
+    /// Records the owner, and prepares the directory if it exists.
+    pub(super) fn set_owner(&self, owner: Owner) -> io::Result<()> {
+        let mut disk = lock(&self.disk);
+        let is_unchanged = disk.owner == owner && disk.is_owner_written;
+        (disk.owner, disk.is_owner_written) = (owner, is_unchanged);
+        if is_unchanged || disk.directory.is_none() {
+            return Ok(());
+        }
+
+        self.write_in_background(&mut disk, &[])
+    }
+
+    pub(super) fn set_peers(&self, peers: Vec<Row>) -> io::Result<()> {
+        let edits =
+            [Edit::RemoveAll(Kind::Peer)].into_iter().chain(peers.into_iter().map(Edit::Put));
+        self.write_in_background(&mut lock(&self.disk), &Vec::from_iter(edits))
+    }
+
+    /// Stores keys with the time that they have left, for the next start.
+    pub(super) fn set_expiring(&self, keys: Vec<(String, String, Duration)>) -> io::Result<()> {
+        let now = SystemTime::now();
+        let edit = |(key, value, ttl): (String, String, Duration)| {
+            let row = lock(&self.index).row(Kind::Expiring, &key, Some(value));
+            Edit::Put(Row { expiry: Some(Expiry::new(ttl, now)), ..row })
+        };
+        let edits: Vec<_> = keys.into_iter().map(edit).collect();
+        self.write_in_background(&mut lock(&self.disk), &edits)
+    }
+
+    /// See [`Database::checkpoint`]. It also repeats an undo that has failed.
+    pub(super) fn checkpoint(&self) -> io::Result<()> {
+        let mut disk = lock(&self.disk);
+        if disk.database.is_none() {
+            return Ok(());
+        }
+        self.with_database(&mut disk, Database::checkpoint)
+    }
+
+    /// Makes a write that no client has asked for. With a default directory, its failure is no fault.
+    fn write_in_background(&self, disk: &mut Disk, edits: &[Edit]) -> io::Result<()> {
+        if disk.is_declined {
+            return Err(io::Error::other("the agent has started without it"));
+        }
+
+        let written = self.with_database(disk, |database| database.commit(edits));
+        self.has_written.notify_one();
+        match written {
+            Err(error) if !self.location.is_default() => self.record_fault(Err(error)),
+            written => written,
+        }
+    }
+
+    fn record_fault<T>(&self, written: io::Result<T>) -> io::Result<T> {
+        let fault = written.as_ref().err().map(|error| self.location.describe(error));
+        lock(&self.index).fault = fault;
+        self.has_written.notify_one();
+        written
+    }
+
+    fn with_database<T>(
+        &self,
+        disk: &mut Disk,
+        action: impl FnOnce(&Database) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let database = match disk.database.take().filter(Database::is_in_place) {
+            Some(database) => database,
+            None => self.open(disk)?,
+        };
+        let outcome = self.catch_up(disk, &database).and_then(|()| action(&database));
+
+        // The next write then replaces the damaged file.
+        let is_damaged = outcome.as_ref().is_err_and(database::is_damage);
+        disk.database = (!is_damaged).then_some(database);
+        outcome
+    }
+
+    fn open(&self, disk: &mut Disk) -> io::Result<Database> {
+        let directory = match disk.directory.take().filter(Directory::is_in_place) {
+            Some(directory) => directory,
+            None if self.location.is_default() => Directory::create(&self.location)?,
+            // Its volume may have been unmounted.
+            None => Directory::lock(&self.location)?,
+        };
+        let directory = disk.directory.insert(directory);
+        directory.prepare()?;
+
+        let configured = lock(&self.index).configured.clone();
+        let (database, rows) =
+            contents::prepare(&directory.path, &disk.owner, &configured, &disk.rejected)?;
+        disk.rejected.clear();
+        (disk.is_declined, disk.is_owner_written) = (false, true);
+
+        let mut index = lock(&self.index);
+        index.stored.clear();
+        for row in &rows {
+            index.record(row);
+        }
+        Ok(database)
+    }
+
+    /// Makes the writes that are still due.
+    fn catch_up(&self, disk: &mut Disk, database: &Database) -> io::Result<()> {
+        if let Some(directory) = disk.directory.as_ref().filter(|_| !disk.is_owner_written) {
+            disk.owner.write(&directory.path)?;
+            disk.is_owner_written = true;
+        }
+
+        if !disk.undo.is_empty() {
+            database.commit(&disk.undo)?;
+            lock(&self.index).record_edits(&std::mem::take(&mut disk.undo));
+        }
+        Ok(())
+    }
+
+    fn write_group(
+        &self,
+        writes: &[(&str, KeyWrite<'_>)],
+        apply: &mut dyn FnMut() -> Vec<bool>,
+    ) -> io::Result<()> {
+        let mut disk = lock(&self.disk);
+        let keys: BTreeSet<&str> = writes.iter().map(|(key, _)| *key).collect();
+        let previous = self.with_database(&mut disk, |database| {
+            let previous = database.key_rows(keys.iter().copied())?;
+            let edits = lock(&self.index).edits(&keys, &previous, writes.iter());
+            database.commit(&edits)?;
+            lock(&self.index).record_edits(&edits);
+            Ok(previous)
+        })?;
+
+        let accepted = apply();
+        if !accepted.contains(&false) {
+            return Ok(());
+        }
+
+        let kept =
+            writes.iter().zip(accepted).filter_map(|(write, is_kept)| is_kept.then_some(write));
+        let mut index = lock(&self.index);
+        disk.undo = index.edits(&keys, &previous, kept);
+        // Until the undo has succeeded, no change of these keys may skip the disk.
+        index.stored.extend(keys.iter().map(|&key| (key.to_owned(), Stored::Replaceable)));
+        drop(index);
+        self.with_database(&mut disk, |_| Ok(()))
+    }
+}
+
+impl KeyStore for Store {
+    fn write(
+        &self,
+        writes: &[(&str, KeyWrite<'_>)],
+        apply: &mut dyn FnMut() -> Vec<bool>,
+    ) -> io::Result<()> {
+        self.record_fault(self.write_group(writes, apply)).map_err(|error| {
+            io::Error::other(format!(
+                "{}, so no key is changed; check its free space and permissions, set `state_dir` to \
+                 another directory or to /dev/null, or set the key with --ttl",
+                self.location.describe(&error)
+            ))
+        })
+    }
+
+    fn is_affected_by(&self, key: &str, write: KeyWrite<'_>) -> bool {
+        let index = lock(&self.index);
+        match write {
+            KeyWrite::Set(_) => true,
+            KeyWrite::Delete => {
+                index.stored.contains_key(key) || index.configured.contains_key(key)
+            }
+            KeyWrite::Temporary => index.stored.get(key) == Some(&Stored::Replaceable),
+        }
+    }
+
+    fn fault(&self) -> Option<String> {
+        lock(&self.index).fault.clone()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
