@@ -34,8 +34,9 @@ const QUEUE_LEN: usize = 16;
 /// Clients that take longer to read the first snapshot, or the changes between two, are disconnected.
 const MAX_DELIVERY: Duration = Duration::from_secs(60);
 /// Time without events after which a blank line is sent. Clients rely on it to detect a dead
-/// connection, so it must not grow.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// connection. The server does too, so a client that has gone keeps its place among the streams
+/// for about this long.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// How a stream separates its events.
 struct Framing {

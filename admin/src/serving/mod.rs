@@ -59,7 +59,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 ///   After that, the oldest connections are closed, and a warning is logged. Requests that they
 ///   have sent are answered with status 503.
 ///
-/// A client that disconnects, or closes its sending side, cancels its request.
+/// A complete request is handled even if its client closes its sending side, as netcat does, or
+/// disconnects. A stream only ends when a write to its client fails, so send something regularly.
 ///
 /// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
 ///
@@ -80,6 +81,7 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
     // A vectored write raises SIGPIPE if the client has gone, which ends a program that does not
     // ignore that signal.
     http.writev(false);
+    http.half_close(true);
 
     let app = app.layer(from_fn(take_turns));
 
@@ -131,9 +133,6 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
 
 /// A client may send many requests at once. Before each, it waits for its turn, so that others, such
 /// as health probes, do not have to wait for all of them.
-///
-/// In that pause, hyper also detects a client that has already gone. Its write could otherwise be
-/// applied after a later one.
 async fn take_turns(request: Request, next: Next) -> Response {
     yield_now().await;
     next.run(request).await

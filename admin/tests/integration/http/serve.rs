@@ -169,64 +169,22 @@ async fn a_response_on_a_broken_connection_raises_no_sigpipe() {
     assert!(signals.read_signal().expect("it can be read").is_none());
 }
 
-#[cfg(unix)]
 #[tokio::test]
-async fn a_write_whose_client_has_given_up_is_not_handled() {
-    use tokio::net::{UnixListener, UnixStream};
+async fn a_client_that_closes_its_sending_side_gets_its_response() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let addr = listener.local_addr().expect("an address");
+    let mut client = tokio::net::TcpStream::connect(addr).await.expect("connected");
+    client.write_all(b"PUT / HTTP/1.1\r\ncontent-length: 4\r\n\r\nbody").await.expect("sent");
+    client.shutdown().await.expect("closed");
 
-    let directory = tempfile::tempdir_in("/tmp").expect("a directory");
-    let path = directory.path().join("socket");
-    let listener = UnixListener::bind(&path).expect("a socket");
-    let send = async |key: &str| {
-        let mut stream = UnixStream::connect(&path).await.expect("connected");
-        let request = format!("PUT /{key} HTTP/1.1\r\ncontent-length: 1\r\n\r\nx");
-        stream.write_all(request.as_bytes()).await.expect("the request is taken");
-        stream
-    };
+    let echo = async |body: String| body;
+    tokio::spawn(serve(listener, Router::new().fallback(echo), pending()));
 
-    // The server is stalled, and the first client gives up.
-    drop(send("abandoned").await);
-    let mut waiting = send("awaited").await;
-
-    let (record, mut handled) = mpsc::unbounded_channel();
-    let handle = move |uri: Uri| {
-        record.send(uri.to_string()).expect("the test runs");
-        async { "done" }
-    };
-    tokio::spawn(serve(listener, Router::new().fallback(handle), pending()));
-    read_until(&mut waiting, "done").await;
-    read_until(&mut send("last").await, "done").await;
-
-    let handled: Vec<String> = std::iter::from_fn(|| handled.try_recv().ok()).collect();
-    assert_eq!(handled, ["/awaited", "/last"]);
-}
-
-#[cfg(unix)]
-#[tokio::test]
-async fn a_disconnect_from_a_unix_socket_cancels_a_request_that_is_waiting() {
-    use tokio::net::{UnixListener, UnixStream};
-
-    let directory = tempfile::tempdir_in("/tmp").expect("a directory");
-    let path = directory.path().join("socket");
-    let (started, mut requests) = mpsc::unbounded_channel();
-    let wait_forever = async move || {
-        let (_running, cancelled) = oneshot::channel::<()>();
-        started.send(cancelled).expect("the test runs");
-        pending::<()>().await;
-    };
-    let listener = UnixListener::bind(&path).expect("a socket");
-    tokio::spawn(serve(listener, Router::new().fallback(wait_forever), pending()));
-
-    let mut client = UnixStream::connect(&path).await.expect("connected");
-    client.write_all(b"POST / HTTP/1.1\r\n\r\n").await.expect("the request is taken");
-    let cancelled = soon("the request starts", requests.recv()).await.expect("a request");
-
-    drop(client);
-    soon("the request is cancelled", cancelled).await.expect_err("nothing is sent");
+    read_until(&mut client, "body").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abandoned_stream_of_the_application_is_released() {
+async fn an_abandoned_stream_of_the_application_is_released_with_its_next_event() {
     let (caller, door) = Caller::new();
     let (events, received) = mpsc::channel::<std::io::Result<Bytes>>(1);
     let received = Arc::new(Mutex::new(Some(received)));
@@ -238,6 +196,7 @@ async fn an_abandoned_stream_of_the_application_is_released() {
     tokio::spawn(serve(door, Router::new().fallback(respond), pending()));
 
     drop(caller.watch("text/event-stream").await.expect("a stream"));
+    events.send(Ok(Bytes::from_static(b":\n\n"))).await.expect("the stream is open");
 
     soon("the stream is dropped", events.closed()).await;
 }
