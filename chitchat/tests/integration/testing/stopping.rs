@@ -311,7 +311,7 @@ fn the_remaining_nodes_get_every_write_of_those_that_depart_during_an_outage() {
 fn a_whole_cluster_shuts_down_within_two_intervals_and_without_a_warning() {
     let cases = [(2, 2, 10), (10, 10, 10), (10, 1, 10), (2, 2, 30_000), (10, 10, 30_000)];
     for (nodes, writers, len) in cases {
-        for_each_seed(seeds_to_run(20), async |seed| {
+        for_each_seed(quick_or_full(3, 20), async |seed| {
             let log = Log::start("", Level::INFO);
             let mut together = cluster(seed, nodes).await;
             let limit = 2 * together.gossip_interval() + 100 * MS;

@@ -73,14 +73,17 @@ impl Node {
         self.own.log.set_reserved(KEY_STATUS, mark.as_str(), self.now);
         self.out.dirty.insert(self.config.node_id.clone());
         self.continue_leave();
-        self.push_mark();
+
+        // These peers could count on this node as a holder of their writes, or mistake its closed
+        // port after a leave for a crash (rule R2).
+        let now = self.now;
+        self.push_mark(|member| member.contact.reach.is_connected(now));
     }
 
-    /// Pushes the log's last entry, the mark, to all peers that were recently in direct contact.
+    /// Pushes the log's last entry, the mark, to live members.
     ///
-    /// They could count on this node as a holder of their writes, or mistake its closed port after a
-    /// leave for a crash (rule R2). A large write may keep them from receiving the entire log in time.
-    fn push_mark(&mut self) {
+    /// A large write may keep them from receiving the entire log in time.
+    fn push_mark(&mut self, is_recipient: impl Fn(&Member) -> bool) {
         let view = self.view();
         let before_mark = PeerView::at(self.own.log.version().saturating_sub(1));
         let push = |peer: &NodeId| {
@@ -92,9 +95,9 @@ impl Node {
             Some((peer.clone(), target, self.encode(peer, push)))
         };
 
-        let connected = (self.members.iter())
-            .filter(|(_, member)| member.is_live() && member.contact.reach.is_connected(self.now));
-        let pushes: Vec<_> = connected.filter_map(|(peer, _)| push(peer)).collect();
+        let recipients =
+            self.members.iter().filter(|(_, member)| member.is_live() && is_recipient(member));
+        let pushes: Vec<_> = recipients.filter_map(|(peer, _)| push(peer)).collect();
         for (peer, target, encoded) in pushes {
             self.send(&peer, &target, encoded);
         }
@@ -113,12 +116,19 @@ impl Node {
             return;
         };
         let may_answer = |member: &Member| partners.may_answer(member);
+        let was_running = leave.outcome().is_none();
         let step = leave.poll(view, may_answer, situation, rng);
+        let has_just_ended = was_running && leave.outcome().is_some();
         self.timers.set(Timer::Leave, step.due);
 
         self.own.seal(&self.config);
         for peer in &step.ask {
             self.ask_witness(peer);
+        }
+
+        // Peers that are stopping too would keep waiting for this node if they lacked its mark.
+        if has_just_ended {
+            self.push_mark(|member| member.incoming.has_sent_mark);
         }
     }
 
