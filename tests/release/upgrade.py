@@ -91,6 +91,8 @@ def check_logs(cluster: Cluster) -> None:
 def restore_old_format(state: Path) -> None:
     [commands] = re.findall(r"```sh\n([^`]*format-1[^`]*)```", MANUAL.read_text())
     subprocess.run(["sh", "-ec", commands], cwd=state, check=True)
+    # Unlike real nodes, these get another port at each start, so the old peers are gone.
+    (state / "peers.json").unlink(missing_ok=True)
 
 
 def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
