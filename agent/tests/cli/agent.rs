@@ -74,10 +74,21 @@ impl Agent {
     }
 
     /// Stops it, and starts another node with the same socket.
-    pub(crate) fn restart(mut self, node: &str) -> Agent {
+    pub(crate) fn restart(self, node: &str) -> Agent {
+        self.restart_after(node, &[], || {})
+    }
+
+    /// Like [`restart`](Self::restart), with flags, and something to do while no agent runs.
+    pub(crate) fn restart_after(
+        mut self,
+        node: &str,
+        args: &[&str],
+        pause: impl FnOnce(),
+    ) -> Agent {
         self.process.signal("TERM");
         assert_eq!(self.process.wait(), Some(0));
-        Agent::start_in(self.folder, node, &[])
+        pause();
+        Agent::start_in(self.folder, node, args)
     }
 
     /// Like [`restart`](Self::restart), after a crash that leaves the socket behind.

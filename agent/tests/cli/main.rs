@@ -25,6 +25,7 @@ mod expiry;
 mod fallback;
 mod fallback_port;
 mod handlers;
+mod haproxy;
 mod hold;
 mod host_names;
 mod host_state;
