@@ -18,9 +18,8 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::RETRY_INTERVAL;
-use super::reaper::Reaper;
 use super::terminal::Terminal;
-use crate::commands::child;
+use crate::commands::child::{self, Reaper};
 use crate::exit::Failure;
 use crate::output;
 use crate::platform::{self, is_ignored};

@@ -2,7 +2,6 @@
 
 mod backoff;
 mod handler;
-mod reaper;
 mod terminal;
 
 use std::convert::Infallible;
@@ -14,7 +13,7 @@ use tokio::time::sleep;
 
 pub(super) use self::backoff::{Backoff, wait_to_retry};
 pub(super) use self::handler::Handler;
-use self::reaper::Reaper;
+use super::child::{self, Exits, Reaper};
 use crate::client::{Client, Lines};
 use crate::config::parse::duration;
 use crate::exit::Failure;
@@ -47,10 +46,14 @@ pub(super) async fn until_stopped(
         return supervise(None, follow).await;
     };
 
-    let reap = reaper.start().map_err(Failure::failed)?;
+    // An orphan that has exited stays in its group, and appears to be running, until it is reaped.
+    // The first process of a container may never do that.
+    let mut exits = Exits::new().map_err(Failure::failed)?;
+    child::adopt_orphans();
+
     tokio::select! {
         biased;
-        never = reap => match never {},
+        never = reaper.run(&mut exits) => match never {},
         ended = supervise(Some(handler), follow) => ended,
     }
 }
