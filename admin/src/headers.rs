@@ -15,6 +15,32 @@ pub const HOLDER: &str = "chitchat-holder";
 /// takes precedence.
 pub const HELD_FOR: &str = "chitchat-held-for";
 
+/// The [`Intent`] of a holder that sends a value, as a number.
+pub const INTENT: &str = "chitchat-intent";
+
+/// Why a holder sends its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intent {
+    /// To set the key for the first time, in place of any value.
+    Acquire = 0,
+    /// To set it again, unless another client has changed it since the node has started.
+    Renew = 1,
+    /// Like `Renew`, but a key that has this value keeps its version and its deadline.
+    Confirm = 2,
+    /// Like `Renew`, after the holder was displaced, so even an older change takes precedence.
+    Reclaim = 3,
+    /// Only to find out whether the node would accept it.
+    Validate = 4,
+}
+
+impl Intent {
+    pub(crate) fn of(headers: &HeaderMap) -> Intent {
+        let given: Option<u64> = number(headers, INTENT);
+        let others = [Intent::Renew, Intent::Confirm, Intent::Reclaim, Intent::Validate];
+        others.into_iter().find(|it| Some(*it as u64) == given).unwrap_or(Intent::Acquire)
+    }
+}
+
 pub(crate) fn number<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }

@@ -2,24 +2,30 @@
 //!
 //! A key can have several *holders*, as when a new run of a service overlaps with the old one. It
 //! then has the value of the newest holder that still renews it. Other clients cannot change a held
-//! key, because the next renewal would undo that.
+//! key, because the next renewal would undo that. A change that is accepted, because the holder has
+//! stalled or this process is new, takes precedence over its renewals.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode};
-use chitchat::{ChitchatHandle, Error};
+use chitchat::__internal::check_entry;
+use chitchat::{ChitchatHandle, Error, VersionedValue};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::duration::format_duration;
 use crate::error_response::ErrorResponse;
-use crate::headers::{HELD_FOR, HOLDER, number};
+use crate::headers::{HELD_FOR, HOLDER, Intent, number};
 
 /// A lease is overdue after this share of its time to live. Holders renew after each third, so that
 /// tolerates a late renewal, and still lets another holder take over before the key expires.
 const OVERDUE_AFTER: f64 = 0.6;
+/// A lease is also overdue after this time without a request. Holders send one every second.
+const MAX_SILENCE: Duration = Duration::from_secs(4);
+/// So many revoked leases are remembered. Most belong to killed holders, which never ask again.
+const MAX_REVOKED: usize = 1_024;
 
 type ByKeyAndHolder = BTreeMap<(String, u64), Lease>;
 
@@ -27,12 +33,17 @@ pub(crate) struct Leases {
     node: ChitchatHandle,
     /// The node is changed under this lock, so that no renewal comes between a check and a change.
     leases: Mutex<ByKeyAndHolder>,
+    /// The overdue leases whose keys another client has deleted, oldest first. Locked after `leases`.
+    revoked: Mutex<VecDeque<(String, u64)>>,
+    /// The node's later writes are changes, as opposed to its configuration.
+    initial_version: u64,
 }
 
 pub(crate) struct Holder {
     number: u64,
     /// When it says that it has started, so that the order of holders outlasts this process.
     since: Instant,
+    intent: Intent,
 }
 
 impl Holder {
@@ -41,7 +52,7 @@ impl Holder {
         let held_for = Duration::from_millis(number(headers, HELD_FOR).unwrap_or(0));
         let now = Instant::now();
         let since = now.checked_sub(held_for).unwrap_or(now);
-        Some(Holder { number: number(headers, HOLDER)?, since })
+        Some(Holder { number: number(headers, HOLDER)?, since, intent: Intent::of(headers) })
     }
 }
 
@@ -51,6 +62,21 @@ pub(crate) struct Outcome {
     pub(crate) version: Option<u64>,
     /// Whether the value of another client, which holds the key, takes precedence.
     pub(crate) is_held: bool,
+}
+
+/// Why a holder's request has no effect on the key, or on its stored value.
+pub(crate) enum NoEffect {
+    /// The holder has only validated its value, or has no lease to release.
+    NotNeeded,
+    /// Another client has changed the key.
+    Displaced,
+    Rejected(Error),
+}
+
+impl From<Error> for NoEffect {
+    fn from(error: Error) -> NoEffect {
+        NoEffect::Rejected(error)
+    }
 }
 
 /// Why a key was not changed.
@@ -85,6 +111,7 @@ struct Lease {
     value: String,
     held_since: Instant,
     renewed_at: Instant,
+    confirmed_at: Instant,
     ttl: Duration,
     /// Hands the key over when the lease becomes overdue. Dropping it cancels that.
     timer: JoinSet<()>,
@@ -97,7 +124,8 @@ impl Lease {
     }
 
     fn overdue_in(&self, now: Instant) -> Duration {
-        self.ttl.mul_f64(OVERDUE_AFTER).saturating_sub(now - self.renewed_at)
+        let renewal = self.ttl.mul_f64(OVERDUE_AFTER).saturating_sub(now - self.renewed_at);
+        renewal.min(MAX_SILENCE.saturating_sub(now - self.confirmed_at))
     }
 
     fn is_overdue(&self, now: Instant) -> bool {
@@ -112,42 +140,84 @@ impl Lease {
 
 impl Leases {
     pub(crate) fn new(node: ChitchatHandle) -> Leases {
-        Leases { node, leases: Mutex::default() }
+        let initial_version = node.snapshot().self_state().map_or(0, |own| own.max_version());
+        Leases { node, leases: Mutex::default(), revoked: Mutex::default(), initial_version }
     }
 
-    /// Sets the key, unless a newer holder has another value.
+    /// Sets the key, unless a newer holder has another value, or another client has changed it.
     pub(crate) fn renew(
         self: &Arc<Self>,
         holder: &Holder,
         key: &str,
         value: &str,
         ttl: Duration,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Outcome, NoEffect> {
+        if holder.intent == Intent::Validate {
+            check_entry(&self.node, key, value)?;
+            return Err(NoEffect::NotNeeded);
+        }
+
         let now = Instant::now();
         let mut leases = self.unexpired(now);
-
-        // The first request decides, because the latency of later ones could change the order.
         let id = (key.to_owned(), holder.number);
-        let held_since = leases.get(&id).map_or(holder.since, |lease| lease.held_since);
-        let timer = JoinSet::new();
-        let mut lease = Lease { value: value.to_owned(), held_since, renewed_at: now, ttl, timer };
+        let previous = leases.get(&id);
+        if previous.is_none() && self.is_displaced(&leases, &id, value, holder.intent) {
+            return Err(NoEffect::Displaced);
+        }
+
+        let is_current = holder.intent == Intent::Confirm
+            && self.node.get(key).is_some_and(|current| *current == *value);
+        let confirmed = previous.filter(|_| is_current);
+        let mut lease = Lease {
+            value: value.to_owned(),
+            // The first request decides, because the latency of later ones could change the order.
+            held_since: previous.map_or(holder.since, |lease| lease.held_since),
+            renewed_at: confirmed.map_or(now, |lease| lease.renewed_at),
+            confirmed_at: now,
+            ttl,
+            timer: JoinSet::new(),
+        };
 
         let is_held = leading(&leases, key, now).is_some_and(|leader| {
             leader.precedence(now) > lease.precedence(now) && leader.value != value
         });
-        let version = if is_held { None } else { self.node.set_with_ttl(key, value, ttl)? };
+        let writes = !is_held && confirmed.is_none();
+        let version = if writes { self.node.set_with_ttl(key, value, ttl)? } else { None };
 
-        let hand_over = hand_over_when_overdue(Arc::downgrade(self), key.to_owned(), ttl);
-        lease.timer.spawn(hand_over);
+        let overdue_in = lease.overdue_in(now);
+        lease.timer.spawn(hand_over_after(overdue_in, Arc::downgrade(self), key.to_owned()));
         leases.insert(id, lease);
         Ok(Outcome { version, is_held })
     }
 
+    /// Whether a holder without a lease would undo the change of another client.
+    fn is_displaced(
+        &self,
+        leases: &ByKeyAndHolder,
+        id: &(String, u64),
+        value: &str,
+        intent: Intent,
+    ) -> bool {
+        let (key, snapshot) = (&id.0, self.node.snapshot());
+        let entry = snapshot.self_state().and_then(|own| own.get_versioned(key));
+        // After a pause of this process, the holder's own write can outlast its lease.
+        let is_own =
+            |entry: &VersionedValue| entry.value() == Some(value) && entry.deadline().is_some();
+        let entry = entry.filter(|entry| entry.value().is_some() && !is_own(entry));
+        let is_changed = entry.is_some_and(|entry| {
+            intent == Intent::Reclaim || entry.version() > self.initial_version
+        });
+        let is_from_holder = of_key(leases, key).next().is_some();
+
+        intent != Intent::Acquire
+            && ((is_changed && !is_from_holder) || self.revoked().contains(id))
+    }
+
     /// Hands the key to the next holder, or else deletes it.
-    pub(crate) fn release(&self, holder: &Holder, key: &str) -> Result<Outcome, Error> {
+    pub(crate) fn release(&self, holder: &Holder, key: &str) -> Result<Outcome, NoEffect> {
         let now = Instant::now();
         let mut leases = self.unexpired(now);
-        leases.remove(&(key.to_owned(), holder.number));
+        leases.remove(&(key.to_owned(), holder.number)).ok_or(NoEffect::NotNeeded)?;
 
         let version = self.follow_leader(&leases, key, now)?;
         Ok(Outcome { version, is_held: is_held(&leases, key, now) })
@@ -166,8 +236,27 @@ impl Leases {
         let changed = change().map_err(Refusal::ByNode)?;
 
         // A later holder would otherwise hand the key back to an overdue one.
-        leases.retain(|(key, _), _| !keys.contains(key));
+        leases.retain(|id, lease| {
+            let is_changed = keys.contains(&id.0);
+            if is_changed {
+                self.revoke(id, lease);
+            }
+            !is_changed
+        });
         Ok(changed)
+    }
+
+    /// Keeps the holder from restoring its key, unless another value does that.
+    fn revoke(&self, id: &(String, u64), lease: &Lease) {
+        if self.node.get(&id.0).is_some_and(|value| *value != *lease.value) {
+            return;
+        }
+
+        let mut revoked = self.revoked();
+        if revoked.len() == MAX_REVOKED {
+            revoked.pop_front();
+        }
+        revoked.push_back(id.clone());
     }
 
     /// Fails if one of the keys is held.
@@ -203,6 +292,10 @@ impl Leases {
         leases
     }
 
+    fn revoked(&self) -> MutexGuard<'_, VecDeque<(String, u64)>> {
+        self.revoked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lock(&self) -> MutexGuard<'_, ByKeyAndHolder> {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -210,8 +303,8 @@ impl Leases {
 
 /// The next renewal of another holder could come after the key has expired, if that holder has a
 /// longer time to live.
-async fn hand_over_when_overdue(shared: Weak<Leases>, key: String, ttl: Duration) {
-    sleep(ttl.mul_f64(OVERDUE_AFTER)).await;
+async fn hand_over_after(delay: Duration, shared: Weak<Leases>, key: String) {
+    sleep(delay).await;
     let Some(shared) = shared.upgrade() else { return };
 
     let now = Instant::now();

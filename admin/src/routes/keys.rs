@@ -12,7 +12,7 @@ use crate::api::{KeyChanges, KeysChanged, WriteResult};
 use crate::duration::parse_duration;
 use crate::error_response::ErrorResponse;
 use crate::health::Checkup;
-use crate::leases::{Holder, Outcome};
+use crate::leases::{Holder, NoEffect, Outcome};
 use crate::routes::query::Parameters;
 use crate::writer::Change;
 
@@ -31,17 +31,23 @@ async fn apply(checkup: &Checkup, change: One) -> Result<Outcome, ErrorResponse>
     let One { key, value, ttl, holder } = change;
     let Checkup { writer, leases, .. } = checkup;
 
-    let (outcome, _) = match (holder, value, ttl) {
+    let outcome = match (holder, value, ttl) {
         (Some(holder), Some(value), Some(ttl)) => {
-            writer.overtake(&[&key], || leases.renew(&holder, &key, &value, ttl))?
+            writer.overtake(&[&key], || leases.renew(&holder, &key, &value, ttl))
         }
-        (Some(holder), None, None) => writer.overtake(&[&key], || leases.release(&holder, &key))?,
+        (Some(holder), None, None) => writer.overtake(&[&key], || leases.release(&holder, &key)),
         (_, value, _) => {
             let applied = writer.write(Change::single(key, value, ttl)).await?;
             return Ok(Outcome { version: applied.version, is_held: false });
         }
     };
-    Ok(outcome)
+
+    match outcome {
+        Ok((outcome, _)) => Ok(outcome),
+        Err(NoEffect::NotNeeded) => Ok(Outcome { version: None, is_held: false }),
+        Err(NoEffect::Displaced) => Ok(Outcome { version: None, is_held: true }),
+        Err(NoEffect::Rejected(error)) => Err(error.into()),
+    }
 }
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {

@@ -171,6 +171,21 @@ fn with_a_check_the_command_does_not_start_without_an_agent() {
 }
 
 #[test]
+fn with_a_check_the_key_is_validated_but_not_changed_before_the_command_starts() {
+    let agent = Agent::start("a", &[]);
+    agent.run(&["set", "web", "old"]).success();
+    let with = |value: &str| {
+        let mut command = chitchat(["hold", "web", value, "--check-command=false", "--socket"]);
+        let ended = run(command.arg(agent.socket()).args(["--", "echo", "ran"]));
+        (ended.code, ended.out)
+    };
+
+    assert_eq!(with(&"x".repeat(70_000)), (Some(1), String::new()));
+    assert_eq!(with("up"), (Some(0), "ran\n".to_owned()));
+    assert_eq!(agent.keys_of("a"), json!({"web": "old"}));
+}
+
+#[test]
 fn a_check_that_cannot_work_is_rejected() {
     let agent = Agent::start("a", &[]);
     for flags in [

@@ -449,6 +449,31 @@ fn set_and_delete_of_a_held_key_fail_and_change_nothing() {
 }
 
 #[test]
+fn the_key_of_a_killed_holder_is_free_long_before_it_expires() {
+    let agent = Agent::start("a", &[]);
+
+    start(&agent, "24h").kill();
+
+    block_until("it can be deleted", || agent.run(&["delete", "web"]).code == Some(0));
+}
+
+#[test]
+fn a_change_that_a_restarted_agent_accepts_lasts() {
+    let agent = Agent::start("a", &[]);
+    let mut hold = start(&agent, "1s");
+    hold.signal("STOP");
+    let agent = agent.restart("a");
+    agent.run(&["set", "web", "down"]).success();
+
+    hold.signal("CONT");
+    hold.log_line("another client has changed it");
+    assert_eq!(agent.keys_of("a"), json!({"web": "down"}));
+
+    hold.wait();
+    assert_eq!(agent.keys_of("a"), json!({"web": "down"}));
+}
+
+#[test]
 fn a_released_key_does_not_go_to_the_holder_of_another_key() {
     let agent = Agent::start("a", &[]);
     let _web = start(&agent, "1h");

@@ -7,7 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use chitchat::ChitchatHandle;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::__internal::{HELD_FOR, HOLDER};
+use chitchat_admin::__internal::{HELD_FOR, HOLDER, INTENT, Intent};
 use chitchat_admin::control_router;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -25,11 +25,16 @@ struct Holder {
     value: &'static str,
     since: Instant,
     ttl: &'static str,
+    intent: Intent,
 }
 
 impl Holder {
     fn new(number: u64, value: &'static str) -> Holder {
-        Holder { number, value, since: Instant::now(), ttl: "9s" }
+        Holder { number, value, since: Instant::now(), ttl: "9s", intent: Intent::Acquire }
+    }
+
+    fn with(&self, intent: Intent) -> Holder {
+        Holder { intent, ..*self }
     }
 
     /// Returns whether another holder's value takes precedence.
@@ -44,6 +49,7 @@ impl Holder {
     async fn send(&self, app: &Router, method: &str, uri: &str) -> Value {
         let request = Request::builder().method(method).uri(uri).header(HOLDER, self.number);
         let request = request.header(HELD_FOR, self.since.elapsed().as_millis() as u64);
+        let request = request.header(INTENT, self.intent as u64);
         let request = request.body(Body::from(self.value)).expect("a request");
 
         let response = app.clone().oneshot(request).await.expect("a response");
@@ -100,7 +106,8 @@ async fn holders_of_the_same_value_do_not_conflict() {
 async fn an_older_holder_takes_over_from_a_killed_one_before_the_key_expires() {
     for (ttl, killed_value) in [("9s", "new"), ("1h", "new"), ("1h", "old")] {
         let (node, app) = start().await;
-        Holder { ttl, ..Holder::new(1, "old") }.renew(&app).await;
+        let old = Holder { ttl, ..Holder::new(1, "old") };
+        old.renew(&app).await;
         sleep(SECOND).await;
         Holder { ttl: "5s", ..Holder::new(2, killed_value) }.renew(&app).await;
 
@@ -108,6 +115,10 @@ async fn an_older_holder_takes_over_from_a_killed_one_before_the_key_expires() {
         for tenths in 0..70 {
             let expected = if tenths < 30 { killed_value } else { "old" };
             assert_eq!(node.get("web").as_deref(), Some(expected), "{ttl}, after {tenths}");
+            // The agent has to hand the key over without waiting for the next of these.
+            if tenths % 20 == 0 {
+                old.with(Intent::Confirm).renew(&app).await;
+            }
             sleep(SECOND / 10).await;
         }
     }
@@ -165,12 +176,12 @@ async fn other_changes_of_a_held_key_are_refused_until_the_renewals_stop() {
 async fn a_refusal_says_when_the_key_of_a_killed_holder_is_free() {
     let (_node, app) = start().await;
     Holder { ttl: "100s", ..Holder::new(1, "up") }.renew(&app).await;
-    sleep(20 * SECOND + SECOND / 2).await;
+    sleep(SECOND + SECOND / 2).await;
 
     let (_, error) = ask(&app, "DELETE", "/v1/keys/web", "").await;
-    assert!(error.contains("if it was killed, try again in 40s"), "{error}");
+    assert!(error.contains("if it was killed, try again in 3s"), "{error}");
 
-    sleep(40 * SECOND).await;
+    sleep(3 * SECOND).await;
     assert_eq!(ask(&app, "DELETE", "/v1/keys/web", "").await.0, StatusCode::OK);
 }
 
@@ -190,5 +201,77 @@ async fn the_value_of_a_killed_holder_does_not_return_after_the_key_was_changed(
         next.release(&app).await;
 
         assert_eq!(node.get("web"), None, "{method} {uri}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn confirmations_keep_a_key_held_without_writing_it() {
+    let (node, app) = start().await;
+    let holder = Holder { ttl: "1h", ..Holder::new(1, "up") };
+    holder.renew(&app).await;
+    let version = || node.snapshot().self_state().expect("a state").max_version();
+    let before = version();
+
+    for _ in 0..60 {
+        sleep(SECOND).await;
+        assert_eq!(ask(&app, "DELETE", "/v1/keys/web", "").await.0, StatusCode::CONFLICT);
+        holder.with(Intent::Confirm).renew(&app).await;
+    }
+    assert_eq!(version(), before);
+
+    sleep(5 * SECOND).await;
+    assert_eq!(ask(&app, "DELETE", "/v1/keys/web", "").await.0, StatusCode::OK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_has_stalled_undoes_no_change() {
+    for (method, uri, body, expected) in [
+        ("PUT", "/v1/keys/web", "down", Some("down")),
+        ("PUT", "/v1/keys/web", "up", Some("up")),
+        ("DELETE", "/v1/keys/web", "", None),
+        ("DELETE", "/v1/keys/web?ttl=1s", "", None),
+        ("POST", "/v1/keys", r#"{"delete": ["web"]}"#, None),
+    ] {
+        let (node, app) = start().await;
+        let [holder] = holders(&app, ["up"]).await;
+        sleep(5 * SECOND).await;
+        assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK);
+        sleep(60 * SECOND).await;
+
+        for intent in [Intent::Confirm, Intent::Renew, Intent::Reclaim] {
+            assert!(holder.with(intent).renew(&app).await, "{method} {uri}: {intent:?}");
+        }
+        holder.release(&app).await;
+
+        assert_eq!(node.get("web").as_deref(), expected, "{method} {uri}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restart_a_holder_yields_to_a_change_until_that_is_deleted() {
+    let (node, app) = start().await;
+    let holder = Holder::new(1, "up");
+    ask(&app, "PUT", "/v1/keys/web", "down").await;
+
+    for intent in [Intent::Confirm, Intent::Renew, Intent::Reclaim] {
+        assert!(holder.with(intent).renew(&app).await);
+        assert_eq!(node.get("web").as_deref(), Some("down"));
+    }
+
+    ask(&app, "DELETE", "/v1/keys/web", "").await;
+    assert!(!holder.with(Intent::Reclaim).renew(&app).await);
+    assert_eq!(node.get("web").as_deref(), Some("up"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_restart_only_a_displaced_holder_yields_to_an_initial_value() {
+    for (intent, expected) in [(Intent::Confirm, "up"), (Intent::Reclaim, "initial")] {
+        let node = spawn(&MemoryNetwork::new(1), "10.0.0.1", "a", &[]).await;
+        node.set("web", "initial").expect("it is set");
+        let app = control_router(node.clone());
+
+        Holder::new(1, "up").with(intent).renew(&app).await;
+
+        assert_eq!(node.get("web").as_deref(), Some(expected));
     }
 }

@@ -92,7 +92,7 @@ fn describe_change(
     after: State,
     result: Result<(), String>,
 ) -> Option<String> {
-    let has_changed = before.wanted() != after.wanted();
+    let has_changed = before.is_listed() != after.is_listed();
     match result {
         Ok(()) if has_changed => Some(format!("setting {key:?}: the check passes")),
         Err(reason) if has_changed => Some(format!("deleting {key:?}: the check fails: {reason}")),

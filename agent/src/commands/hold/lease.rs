@@ -1,16 +1,17 @@
 //! Sets, renews and deletes the key at the agent.
 
+use std::mem;
 use std::time::Duration;
 
-use chitchat_admin::__internal::{HELD_FOR, HOLDER};
-use chitchat_admin::api::{Node, WriteResult};
+use chitchat_admin::__internal::{HELD_FOR, HOLDER, INTENT, Intent};
+use chitchat_admin::api::{ProblemKind, WriteResult};
 use hyper::Method;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::HoldArgs;
-use super::state::{Event, State, Wanted};
-use crate::client::{Client, SocketId, encoded};
+use super::state::{Event, State};
+use crate::client::Client;
 use crate::commands::keys::{key_path, warn_if_held_back};
 use crate::exit::Failure;
 use crate::output;
@@ -19,8 +20,8 @@ use crate::output;
 const RENEWALS_PER_TTL: u32 = 3;
 /// Time between attempts while the agent is away.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Time between checks whether the key needs a write before its next renewal.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between the requests that tell the agent that this holder still runs.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a signal waits for the deletion of the key.
 const MAX_SIGNAL_DELAY: Duration = Duration::from_millis(100);
 /// How long the exit waits for an agent that hangs. The key expires anyway.
@@ -40,12 +41,7 @@ impl HeldKey<'_> {
         let state = State::new(args.check.is_given());
         let mut lease = Lease::new(args)?;
 
-        if state.wanted() == Wanted::Deleted {
-            lease.delete().await?;
-        } else {
-            let written = lease.set().await?;
-            warn_if_held_back(&lease.client, written.held_back).await;
-        }
+        lease.send(if state.is_listed() { Intent::Acquire } else { Intent::Validate }).await?;
 
         let (state, states) = watch::channel(state);
         let awaits_deletion = lease.awaits_deletion.clone();
@@ -98,12 +94,12 @@ struct Lease {
     value: String,
     interval: Duration,
     awaits_deletion: watch::Sender<bool>,
-    /// Whether it leaves any other value alone.
-    is_yielding: bool,
-    /// Whether the key has the value of a newer holder.
-    is_superseded: bool,
-    /// The agent's socket just before the last request.
-    socket: Option<SocketId>,
+    /// `None` until the key is set for the first time.
+    renewed_at: Option<Instant>,
+    /// Whether a newer holder or another client has taken the key.
+    is_displaced: bool,
+    /// Why the agent did not replicate the last write.
+    held_back: Option<ProblemKind>,
 }
 
 impl Lease {
@@ -118,19 +114,17 @@ impl Lease {
             value: args.value.clone(),
             interval: args.ttl / RENEWALS_PER_TTL,
             awaits_deletion: watch::Sender::new(false),
-            is_yielding: false,
-            is_superseded: false,
-            socket: None,
+            renewed_at: None,
+            is_displaced: false,
+            held_back: None,
         })
     }
 
     /// Sends one request at a time, and never cancels one, so that none overtakes another.
     async fn follow(mut self, mut states: watch::Receiver<State>) {
         while states.has_changed().is_ok() {
-            let wanted = states.borrow_and_update().wanted();
-            if wanted != Wanted::Deleted {
-                self.is_yielding = wanted == Wanted::SetUnlessTaken;
-                self.keep(&mut states, wanted).await;
+            if states.borrow_and_update().is_listed() {
+                self.keep(&mut states).await;
             } else if *self.awaits_deletion.borrow() {
                 if self.delete().await.is_err() {
                     give_up_deletion(&self.awaits_deletion, &self.key);
@@ -141,101 +135,90 @@ impl Lease {
         }
     }
 
-    async fn delete(&mut self) -> Result<(), Failure> {
-        if !self.must_yield().await? {
-            let _: WriteResult =
-                self.client.request(Method::DELETE, &self.delete_path, String::new()).await?;
+    /// Renews the key for as long as it is listed.
+    ///
+    /// An open connection could replace the confirmations. However, the agent limits its
+    /// connections, so many holders would lock out `watch` and other commands.
+    async fn keep(&mut self, states: &mut watch::Receiver<State>) {
+        let mut is_failing = false;
+        let is_set = *self.awaits_deletion.borrow();
+        let mut pause = if is_set { self.next_request_in() } else { Duration::ZERO };
+        loop {
+            tokio::select! {
+                biased;
+                _ = states.wait_for(|state| !state.is_listed()) => return,
+                () = sleep(pause) => {}
+            }
+
+            let sent = self.send(self.next_intent()).await;
+            match (&sent, is_failing) {
+                (Err(error), false) => output::notice(&format!("{error}; trying again")),
+                (Ok(()), true) if !self.is_displaced => output::notice(&"the key is set again"),
+                _ => {}
+            }
+            is_failing = sent.is_err();
+            pause = if is_failing { RETRY_INTERVAL } else { self.next_request_in() };
         }
-        self.awaits_deletion.send_replace(false);
-        self.is_superseded = false;
+    }
+
+    fn renewal_in(&self) -> Duration {
+        self.renewed_at.map_or(Duration::ZERO, |at| self.interval.saturating_sub(at.elapsed()))
+    }
+
+    fn next_request_in(&self) -> Duration {
+        self.renewal_in().min(CONFIRM_INTERVAL)
+    }
+
+    fn next_intent(&self) -> Intent {
+        if self.renewed_at.is_none() {
+            Intent::Acquire
+        } else if self.is_displaced {
+            Intent::Reclaim
+        } else if self.renewal_in().is_zero() {
+            Intent::Renew
+        } else {
+            Intent::Confirm
+        }
+    }
+
+    async fn send(&mut self, intent: Intent) -> Result<(), Failure> {
+        self.awaits_deletion.send_replace(intent != Intent::Validate);
+
+        let sent_at = Instant::now();
+        let held_for = self.held_since.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
+        let client = self.client.clone().with_header(HELD_FOR, held_for);
+        let client = client.with_header(INTENT, intent as u64);
+        let written: WriteResult =
+            client.request(Method::PUT, &self.set_path, self.value.clone()).await?;
+
+        if !matches!(intent, Intent::Confirm | Intent::Validate) {
+            self.renewed_at = Some(sent_at);
+        }
+        self.report_displaced(written.held);
+        if mem::replace(&mut self.held_back, written.held_back) != written.held_back {
+            warn_if_held_back(&self.client, self.held_back).await;
+        }
         Ok(())
     }
 
-    async fn set(&mut self) -> Result<WriteResult, Failure> {
-        self.awaits_deletion.send_replace(true);
-        self.socket = self.client.socket_id();
-
-        let held_for = self.held_since.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
-        let client = self.client.clone().with_header(HELD_FOR, held_for);
-        let written: WriteResult =
-            client.request(Method::PUT, &self.set_path, self.value.clone()).await?;
-        self.report_superseded(written.held);
-        Ok(written)
-    }
-
-    /// Says when a newer holder takes the key, and when this one gets it back.
-    fn report_superseded(&mut self, is_superseded: bool) {
+    /// Says when another client takes the key, and when this one gets it back.
+    fn report_displaced(&mut self, is_displaced: bool) {
         let key = &self.key;
-        match (self.is_superseded, is_superseded) {
+        match (self.is_displaced, is_displaced) {
             (false, true) => output::notice(&format!(
-                "warning: the key {key:?} has the value of a newer `chitchat hold` for as long as \
-                 that runs; to list both, give each its own key"
+                "warning: the key {key:?} has the value of a newer `chitchat hold`, or another \
+                 client has changed it; give each its own key, or restart this one to take it back"
             )),
             (true, false) => output::notice(&format!("the key {key:?} has this value again")),
             _ => {}
         }
-        self.is_superseded = is_superseded;
+        self.is_displaced = is_displaced;
     }
 
-    /// Whether the key has a value that this lease must neither replace nor delete.
-    async fn must_yield(&self) -> Result<bool, Failure> {
-        if !self.is_yielding {
-            return Ok(false);
-        }
-
-        let node: Node =
-            self.client.get(&format!("/v1/self?prefix={}", encoded(&self.key))).await?;
-        Ok(node.keys.get(&self.key).is_some_and(|value| *value != self.value))
-    }
-
-    /// Returns `None` if the lease yields to another value.
-    async fn renew(&mut self) -> Result<Option<WriteResult>, Failure> {
-        self.socket = self.client.socket_id();
-        self.awaits_deletion.send_replace(true);
-        if self.must_yield().await? { Ok(None) } else { self.set().await.map(Some) }
-    }
-
-    /// Waits until the agent that got the last request has stopped or was replaced.
-    ///
-    /// An open connection would show that sooner. However, the agent limits its connections, so
-    /// many holders would lock out `watch` and other commands.
-    async fn agent_changed(&self) {
-        while self.client.socket_id() == self.socket {
-            sleep(CHECK_INTERVAL).await;
-        }
-    }
-
-    /// Renews the key for as long as it is `wanted`.
-    async fn keep(&mut self, states: &mut watch::Receiver<State>, wanted: Wanted) {
-        let (mut is_failing, mut held_back) = (false, None);
-        let is_set = *self.awaits_deletion.borrow();
-        let mut pause = if is_set { self.interval } else { Duration::ZERO };
-        loop {
-            tokio::select! {
-                biased;
-                _ = states.wait_for(|state| state.wanted() != wanted) => return,
-                () = sleep(pause) => {}
-                () = self.agent_changed() => {}
-            }
-
-            let renewed = self.renew().await;
-            match (&renewed, is_failing) {
-                (Err(error), false) => output::notice(&format!("{error}; trying again")),
-                (Ok(Some(_)), true) => output::notice(&"the key is set again"),
-                _ => {}
-            }
-            is_failing = renewed.is_err();
-            pause = match renewed {
-                Ok(Some(_)) => self.interval,
-                Ok(None) => self.interval.min(CHECK_INTERVAL),
-                Err(_) => RETRY_INTERVAL,
-            };
-
-            if let Ok(Some(written)) = renewed
-                && std::mem::replace(&mut held_back, written.held_back) != written.held_back
-            {
-                warn_if_held_back(&self.client, held_back).await;
-            }
-        }
+    async fn delete(&self) -> Result<(), Failure> {
+        let _: WriteResult =
+            self.client.request(Method::DELETE, &self.delete_path, String::new()).await?;
+        self.awaits_deletion.send_replace(false);
+        Ok(())
     }
 }

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{sleep, timeout};
 
 use super::lease::HeldKey;
-use super::state::{Event, Wanted};
+use super::state::Event;
 use crate::output;
 use crate::platform::{Listeners, Received, Signals};
 
@@ -85,7 +85,7 @@ impl<'a> Forwarder<'a> {
 
             self.until_survived().await;
             key.apply(Event::Survived);
-            let is_healthy = key.state().wanted() != Wanted::Deleted;
+            let is_healthy = key.state().is_listed();
             output::notice_in_background(&format!(
                 "the command keeps running; setting {:?} again{} unless it has another value",
                 key.name,

@@ -29,31 +29,15 @@ pub(super) enum Health {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Running,
-    Stopping,
-    Survived,
-}
-
-/// What the key should be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
-    Deleted,
-    Set,
-    /// The command may only be slow to stop, so its replacement's value takes precedence.
-    SetUnlessTaken,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) health: Health,
-    phase: Phase,
+    is_stopping: bool,
 }
 
 impl State {
     pub(super) fn new(has_check: bool) -> State {
         let health = if has_check { Health::Unknown } else { Health::Passing };
-        State { health, phase: Phase::Running }
+        State { health, is_stopping: false }
     }
 
     pub(super) fn after(self, event: Event) -> State {
@@ -64,18 +48,13 @@ impl State {
             (Event::CheckFailed, Unknown | Starting) => State { health: Starting, ..self },
             (Event::CheckFailed, Passing) => State { health: Suspect, ..self },
             (Event::CheckFailed, Suspect | Failing) => State { health: Failing, ..self },
-            (Event::Stopping, _) => State { phase: Phase::Stopping, ..self },
-            (Event::Survived, _) => State { phase: Phase::Survived, ..self },
+            (Event::Stopping, _) => State { is_stopping: true, ..self },
+            (Event::Survived, _) => State { is_stopping: false, ..self },
         }
     }
 
-    pub(super) fn wanted(self) -> Wanted {
-        let is_healthy = matches!(self.health, Health::Passing | Health::Suspect);
-        match self.phase {
-            Phase::Running if is_healthy => Wanted::Set,
-            Phase::Survived if is_healthy => Wanted::SetUnlessTaken,
-            _ => Wanted::Deleted,
-        }
+    pub(super) fn is_listed(self) -> bool {
+        !self.is_stopping && matches!(self.health, Health::Passing | Health::Suspect)
     }
 
     /// Time from the start of the last check to the start of the next one.
@@ -91,32 +70,31 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::Event::{CheckFailed, CheckPassed, Stopping, Survived};
-    use super::Wanted::{Deleted, Set, SetUnlessTaken};
     use super::*;
 
     #[test]
     fn one_success_sets_the_key_and_two_failures_in_a_row_delete_it() {
         let mut state = State::new(true);
-        assert_eq!(state.wanted(), Deleted);
+        assert!(!state.is_listed());
 
-        for (step, (event, wanted, millis)) in [
-            (CheckFailed, Deleted, 100),
-            (CheckFailed, Deleted, 100),
-            (CheckFailed, Deleted, 100),
-            (CheckPassed, Set, 1_000),
-            (CheckFailed, Set, 0),
-            (CheckPassed, Set, 1_000),
-            (CheckFailed, Set, 0),
-            (CheckFailed, Deleted, 1_000),
-            (CheckFailed, Deleted, 1_000),
-            (CheckPassed, Set, 1_000),
+        for (step, (event, is_listed, millis)) in [
+            (CheckFailed, false, 100),
+            (CheckFailed, false, 100),
+            (CheckFailed, false, 100),
+            (CheckPassed, true, 1_000),
+            (CheckFailed, true, 0),
+            (CheckPassed, true, 1_000),
+            (CheckFailed, true, 0),
+            (CheckFailed, false, 1_000),
+            (CheckFailed, false, 1_000),
+            (CheckPassed, true, 1_000),
         ]
         .into_iter()
         .enumerate()
         {
             state = state.after(event);
             let period = state.check_period(Duration::from_secs(1));
-            assert_eq!((state.wanted(), period.as_millis()), (wanted, millis), "step {step}");
+            assert_eq!((state.is_listed(), period.as_millis()), (is_listed, millis), "step {step}");
         }
     }
 
@@ -124,18 +102,18 @@ mod tests {
     fn a_passing_check_does_not_list_a_command_that_is_stopping() {
         for has_check in [false, true] {
             let stopping = State::new(has_check).after(Stopping);
-            assert_eq!(stopping.wanted(), Deleted);
-            assert_eq!(stopping.after(CheckPassed).wanted(), Deleted);
+            assert!(!stopping.is_listed());
+            assert!(!stopping.after(CheckPassed).is_listed());
         }
     }
 
     #[test]
     fn a_survivor_is_listed_again_only_while_it_is_healthy() {
         let survive = |state: State| state.after(Stopping).after(Survived);
-        assert_eq!(survive(State::new(false)).wanted(), SetUnlessTaken);
+        assert!(survive(State::new(false)).is_listed());
 
         let unhealthy = survive(State::new(true));
-        assert_eq!(unhealthy.wanted(), Deleted);
-        assert_eq!(unhealthy.after(CheckPassed).wanted(), SetUnlessTaken);
+        assert!(!unhealthy.is_listed());
+        assert!(unhealthy.after(CheckPassed).is_listed());
     }
 }
