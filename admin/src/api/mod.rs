@@ -441,7 +441,7 @@ pub struct WriteResult {
     /// The member's latest version, even if nothing changed. Another member has the write once it
     /// shows the same `generation_id` and at least this `max_version`.
     pub max_version: u64,
-    /// Only for `chitchat hold`: whether the key has the value of another holder.
+    /// Only for `chitchat hold`: whether another holder or client has taken the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
     /// The [problem](NodeCondition::problems) for which no other member gets the write for now. The
