@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
 use std::path::PathBuf;
 
-use chitchat_protocol::{Target, Transmit};
+use chitchat_protocol::{Node, Target, Transmit};
 use serde::Serialize;
 
 /// Names the file that collects the fingerprints. Without it, nothing is hashed.
@@ -38,6 +38,13 @@ impl Fingerprint {
             let Target { node_id, addrs, last_path } = &message.target;
             (node_id, addrs, last_path, &message.bytes).hash(&mut self.hasher);
         }
+    }
+
+    /// Adds how far the node has joined, which applications wait for and no message shows.
+    pub(crate) fn add_milestones(&mut self, node: &Node) {
+        self.add(&(node.has_caught_up(), node.is_ready(), node.is_synced()));
+        self.add(&(node.is_its_only_seed(), node.has_bootstrapped()));
+        self.add(&(node.incomplete_at_join(), Vec::from_iter(node.responding_seeds())));
     }
 }
 

@@ -157,6 +157,7 @@ impl Host {
         }
         if self.fingerprint.is_enabled() {
             self.fingerprint.add(&(now, node.poll_timeout(), node.counters()));
+            self.fingerprint.add_milestones(node);
         }
         outputs
     }
