@@ -150,7 +150,7 @@ impl Node {
     /// Postpones the expiry of the members' keys after a pause of this process (rule E1).
     pub(super) fn await_renewals(&mut self, pause: Duration) {
         // A state with overdue keys is not published, which would hold up the join.
-        if !self.is_ready() {
+        if !self.join.catch_up.is_ready() {
             return;
         }
 

@@ -14,18 +14,17 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 
-use crate::catch_up::CatchUp;
 use crate::config::Config;
 use crate::departure::Departure;
 use crate::digest::{Cell, Heartbeat, cell_of};
 use crate::id::{Incarnation, NodeId};
+use crate::join::Join;
 use crate::limits::LinkLimits;
 use crate::liveness::Liveness;
 use crate::members::{Member, Members, MinState, Removed};
 use crate::message::{Header, SelfReport, SenderEntry};
 use crate::node::own::OwnNode;
 use crate::node::replication::verify::proof;
-use crate::node::round::seeds::Seeds;
 use crate::node::{Node, Origin};
 use crate::partners::Partners;
 use crate::pushes::Pushes;
@@ -240,8 +239,7 @@ pub(super) struct Machines<'a> {
     pub(super) pushes: &'a mut Pushes,
     pub(super) source: &'a mut Source,
     pub(super) leave: Option<&'a mut Departure>,
-    pub(super) seeds: &'a Seeds,
-    pub(super) catch_up: &'a CatchUp,
+    pub(super) join: &'a Join,
     pub(super) rng: &'a mut StdRng,
 }
 
@@ -256,8 +254,7 @@ impl Node {
             pushes: &mut self.pushes,
             source: &mut self.source,
             leave: self.leaving.as_mut(),
-            seeds: &self.seeds,
-            catch_up: &self.catch_up,
+            join: &self.join,
             rng: &mut self.rng,
         };
         (view, machines)

@@ -237,10 +237,12 @@ impl Node {
         let options =
             self.request_options(target.node_id.as_deref(), self.view().token_of(&target));
 
-        let window = if self.exchanges.awaits(&target) && !self.are_requests_lost(&target) {
+        let window = if self.exchanges.awaits(&target)
+            && !self.join.seeds.are_requests_lost(&target, self.join_inputs())
+        {
             // The reply to the previous request is outstanding, and may carry the same logs.
             Window::CLOSED
-        } else if !self.has_caught_up() {
+        } else if !self.join.catch_up.has_joined() {
             // A joining node is missing a lot, and every peer would send the same logs. Leave them
             // to continuations, which only go to a few peers.
             Window::new(options.window.bytes().min(MIN_WINDOW))

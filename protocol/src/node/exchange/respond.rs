@@ -161,7 +161,8 @@ impl Node {
         let Findings { conflict, progressed } = findings;
         let Context { origin, header, gossip, .. } = *context;
         let (Some(layout), Some(theirs)) = (layout, &gossip.have) else { return false };
-        self.record_listed_states(header, &layout, theirs);
+        let (join, inputs, _) = self.split_join();
+        join.record_listed_states(header, &layout, theirs, inputs);
 
         let version = self.view().version_towards(header.versions);
         let comparison = self.view().compare_logs(&layout, theirs, header, conflict);
@@ -248,10 +249,11 @@ impl Node {
 
         if gossip.part.last {
             // A joining node contacts its seed first, but needs other sources too (rule T2).
-            let seeks_sources = !self.has_caught_up() && !self.reader.owners().is_empty();
+            let seeks_sources =
+                !self.join.catch_up.has_joined() && !self.reader.owners().is_empty();
             // A seed that has also just started may have the same logs, but cannot confirm that
             // they are complete (rule P14).
-            let seeks_voucher = gossip.part.more && self.catch_up.awaits_elder();
+            let seeks_voucher = gossip.part.more && self.join.catch_up.awaits_elder();
             let continues_round = differ || seeks_sources || seeks_voucher;
 
             let has_ended_turn = self.partners.record_reply(sender, continues_round, &mut self.rng);

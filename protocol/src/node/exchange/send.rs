@@ -174,8 +174,9 @@ impl Node {
 
         // A node that is not synced cannot tell whether the requester lacks anything, so it always
         // says that there is more (rule P14).
-        let more =
-            train.more || is_truncated || (matches!(role, Role::Reply(_)) && !self.vouches());
+        let more = train.more
+            || is_truncated
+            || (matches!(role, Role::Reply(_)) && !self.join.vouches(self.join_inputs()));
 
         let mut first_header = Some(header);
 

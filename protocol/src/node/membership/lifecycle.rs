@@ -63,7 +63,7 @@ impl Node {
     /// Its log cannot be forwarded, so digests must omit it, or the nodes' member sets would never
     /// converge (rule P10).
     fn is_stub(&self, member: &Member) -> bool {
-        if !self.has_caught_up() || member.has_state() {
+        if !self.join.catch_up.has_joined() || member.has_state() {
             return false;
         }
 

@@ -28,7 +28,7 @@ impl Node {
     /// `[::]` advertise both families, even if its seeds use only one. Otherwise the node only
     /// advertises the families over which peers happen to reply.
     pub fn set_host_addrs(&mut self, addrs: &[HostAddr]) {
-        self.own.addresses.set_host_addrs(addrs, &self.seeds.addrs);
+        self.own.addresses.set_host_addrs(addrs, &self.join.seeds.addrs);
     }
 
     /// Gives the node access to the host's routing table.
@@ -51,7 +51,7 @@ impl Node {
     /// Borrows [`Addresses`] together with its inputs.
     fn split_for_addresses(&mut self) -> (&mut Addresses, AddressInputs<'_>, &mut StdRng) {
         let inputs =
-            AddressInputs { seeds: &self.seeds.addrs, members: &self.members, now: self.now };
+            AddressInputs { seeds: &self.join.seeds.addrs, members: &self.members, now: self.now };
         (&mut self.own.addresses, inputs, &mut self.rng)
     }
 
@@ -65,8 +65,8 @@ impl Node {
         has_temporary_port: bool,
     ) {
         let sees_foreign_seed =
-            self.seeds.is_foreign(&canonical(seen), &self.config.node_id, &self.members);
-        let sees_looping_seed = self.seeds.seems_proxy(&canonical(seen));
+            self.join.seeds.is_foreign(&canonical(seen), &self.config.node_id, &self.members);
+        let sees_looping_seed = self.join.seeds.seems_proxy(&canonical(seen));
         let reply = Reply {
             peer,
             from,
@@ -106,7 +106,7 @@ impl Node {
         }
 
         // New connections would disturb a join or a leave.
-        if self.has_caught_up() && self.leaving.is_none() {
+        if self.join.catch_up.has_joined() && self.leaving.is_none() {
             let (addresses, inputs, rng) = self.split_for_addresses();
             for addr in addresses.take_tests(inputs, rng) {
                 self.gossip_with(Target::addr(addr), Purpose::Round);

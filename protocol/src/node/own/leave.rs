@@ -107,8 +107,9 @@ impl Node {
     pub(in crate::node) fn continue_leave(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
         // A join that has timed out ends with any reply, even one without room for the seed's log.
-        let has_no_members_yet = self.members.len() == 0 && !self.is_ready();
-        let is_joining = (!self.has_caught_up() || has_no_members_yet) && self.has_other_seeds();
+        let has_no_members_yet = self.members.len() == 0 && !self.join.catch_up.is_ready();
+        let is_joining = (!self.join.catch_up.has_joined() || has_no_members_yet)
+            && self.join.has_other_seeds(self.join_inputs());
         let is_observer = self.own.is_observer();
         let situation = Situation { is_joining, is_observer, usual_round_trip };
 

@@ -228,7 +228,8 @@ impl Node {
 
             // Not even a record of the member may remain. A stolen key may have been used to claim
             // a later incarnation, which would lock out the real node.
-            self.keep_addresses(&node_id);
+            let (join, inputs, _) = self.split_join();
+            join.contacts.keep_untrusted(&node_id, inputs);
             let was_member = self.members.erase(&node_id, self.now);
             if was_member && let Some(reason) = rejection {
                 self.out.dirty.insert(node_id.clone());

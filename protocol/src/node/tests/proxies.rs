@@ -69,7 +69,7 @@ fn a_seed_address_is_advertised_only_until_it_turns_out_to_be_a_balancer() {
         assert_eq!(node.own.addresses.advertised(), [seed]);
 
         if has_other_replied {
-            node.seeds.record_reply(seed, "web-2.prod");
+            node.join.seeds.record_reply(seed, "web-2.prod");
         } else {
             node.record_loop(seed, own, now);
         }
@@ -93,7 +93,7 @@ fn a_public_address_behind_one_to_one_nat_is_not_mistaken_for_a_balancer() {
             let mut node = wildcard_node(seed);
             node.record_own_address("web-1.prod", peer, None, addr(own), false);
             if has_other_replied {
-                node.seeds.record_reply(seed, "web-2.prod");
+                node.join.seeds.record_reply(seed, "web-2.prod");
             } else {
                 node.record_loop(seed, addr(own), Timestamp::ZERO);
             }

@@ -10,11 +10,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::rngs::StdRng;
 
 use crate::config::Config;
-use crate::node::exchange::Purpose;
-use crate::node::timers::Timer;
-use crate::node::{Node, Target};
+use crate::join::{Inputs, Join, Requests};
+use crate::members::Members;
 use crate::time::Timestamp;
 use crate::tuning::LOOP_LIFETIME;
 
@@ -62,85 +62,103 @@ fn trial_time(config: &Config) -> Duration {
     (config.gossip_interval * 3 / 2).min(MAX_TRIAL)
 }
 
-impl Node {
+/// What the node has to do after a request has come back to it.
+pub(crate) struct Loop {
+    /// Until when to avoid the address.
+    pub(crate) until: Timestamp,
+    /// When to [poll the trials](Join::poll_trials).
+    pub(crate) trial_due: Option<Timestamp>,
+}
+
+impl Join {
     /// Records that this node received its own request `from` an address, after sending it to
     /// `addr` at `asked_at`.
     ///
     /// The address is then avoided for a while, except by its trial (rule P7).
-    pub(in crate::node) fn record_loop(
+    pub(crate) fn record_loop(
         &mut self,
         addr: SocketAddr,
         from: SocketAddr,
         asked_at: Timestamp,
-    ) {
-        let mut lifetime = LOOP_LIFETIME.of(self.config.gossip_interval);
-        let may_be_balancer =
-            self.seeds.addrs.contains(&addr) && !self.own.addresses.is_own_socket(addr);
-        if may_be_balancer {
-            if !self.is_ready() {
-                let until = self.now + trial_time(&self.config);
-                self.seeds.trials.0.entry(addr).or_insert(Trial::Open { until });
-            }
-
-            // A gateway has to rewrite the source of a packet that it returns to its sender.
-            if self.own.addresses.host_has(from) {
-                self.seeds.proxies.insert(addr);
-            }
-
-            self.seeds.search.record_loop(addr);
-            self.continue_trial(addr, asked_at);
-
-            // Add jitter, because a round-robin balancer could keep routing nodes to themselves if
-            // they retried in a fixed order.
-            lifetime = self.rng.random_range(lifetime / 2..=lifetime);
+        inputs: Inputs<'_>,
+        rng: &mut StdRng,
+    ) -> Loop {
+        let Inputs { config, addresses, now, .. } = inputs;
+        let lifetime = LOOP_LIFETIME.of(config.gossip_interval);
+        let may_be_balancer = self.seeds.addrs.contains(&addr) && !addresses.is_own_socket(addr);
+        if !may_be_balancer {
+            return Loop { until: now + lifetime, trial_due: None };
         }
-        self.own.addresses.record_loop(addr, self.now + lifetime);
+
+        if !self.catch_up.is_ready() {
+            let until = now + trial_time(config);
+            self.seeds.trials.0.entry(addr).or_insert(Trial::Open { until });
+        }
+
+        // A gateway has to rewrite the source of a packet that it returns to its sender.
+        if addresses.host_has(from) {
+            self.seeds.proxies.insert(addr);
+        }
+
+        self.seeds.search.record_loop(addr);
+        let trial_due = self.continue_trial(addr, asked_at, inputs, rng);
+
+        // Add jitter, because a round-robin balancer could keep routing nodes to themselves if they
+        // retried in a fixed order.
+        Loop { until: now + rng.random_range(lifetime / 2..=lifetime), trial_due }
     }
 
-    /// Schedules the next request of an address's trial, or ends the trial.
+    /// Returns when the next request of an address's trial is due, or ends the trial.
     ///
     /// Call this when the request sent at `asked_at` has reached any node, including this one.
-    pub(in crate::node) fn continue_trial(&mut self, addr: SocketAddr, asked_at: Timestamp) {
-        let Some(trial) = self.seeds.trials.0.get_mut(&addr) else { return };
+    pub(in crate::join) fn continue_trial(
+        &mut self,
+        addr: SocketAddr,
+        asked_at: Timestamp,
+        inputs: Inputs<'_>,
+        rng: &mut StdRng,
+    ) -> Option<Timestamp> {
+        let trial = self.seeds.trials.0.get_mut(&addr)?;
         if matches!(*trial, Trial::Open { until } if asked_at < until) {
-            let mean = trial_time(&self.config) / REQUESTS_PER_TRIAL;
-            let pause = self.rng.random_range(Duration::ZERO..=mean * 2);
-            self.timers.lower(Timer::Trial, self.now + pause);
+            let mean = trial_time(inputs.config) / REQUESTS_PER_TRIAL;
+            Some(inputs.now + rng.random_range(Duration::ZERO..=mean * 2))
         } else {
             *trial = Trial::Ended;
+            None
         }
     }
 
-    /// Sends the next request of each open trial.
-    pub(in crate::node) fn ask_seeds_on_trial(&mut self) {
-        for addr in Vec::from_iter(self.seeds.trials.open()) {
-            if self.is_ready() || self.has_led_to_elder(&addr) == Some(true) {
-                self.seeds.trials.0.insert(addr, Trial::Ended);
-                continue;
-            }
+    /// Ends the trials that are no longer needed, and returns the next request of the others.
+    pub(crate) fn poll_trials(&mut self, inputs: Inputs<'_>) -> Requests {
+        let is_decided = |addr: &SocketAddr| {
+            self.catch_up.is_ready() || self.has_led_to_elder(addr, inputs.members) == Some(true)
+        };
+        let (decided, addrs): (Vec<_>, Vec<_>) = self.seeds.trials.open().partition(is_decided);
+        self.seeds.trials.0.extend(decided.into_iter().map(|addr| (addr, Trial::Ended)));
 
-            self.gossip_with(Target::addr(addr), Purpose::Round);
-            // Retry if the request is lost.
-            self.timers.set(Timer::Trial, self.now + self.config.gossip_interval);
-        }
+        // Retry if a request is lost.
+        let due = (!addrs.is_empty()).then(|| inputs.now + inputs.config.gossip_interval);
+        Requests { member: None, addrs, due }
     }
 
     /// Returns whether the member that last replied at a seed address is an elder, or `None` if
     /// there is none.
-    fn has_led_to_elder(&self, addr: &SocketAddr) -> Option<bool> {
-        let member = self.members.get(self.seeds.replied.get(addr)?)?;
+    fn has_led_to_elder(&self, addr: &SocketAddr, members: &Members) -> Option<bool> {
+        let member = members.get(self.seeds.replied.get(addr)?)?;
         Some(self.catch_up.is_elder(member))
     }
 
     /// Returns whether trials have shown that all seeds lead only to this node, and to nodes that
     /// have started with it.
-    pub(in crate::node) fn have_trials_found_no_elder(&self) -> bool {
+    pub(in crate::join) fn have_trials_found_no_elder(&self, inputs: Inputs<'_>) -> bool {
         let trials = &self.seeds.trials;
-        let has_led_to_new_node =
-            |addr| trials.0.contains_key(addr) && self.has_led_to_elder(addr) == Some(false);
+        let has_led_to_new_node = |addr| {
+            trials.0.contains_key(addr)
+                && self.has_led_to_elder(addr, inputs.members) == Some(false)
+        };
 
         !trials.0.is_empty()
             && !self.seeds.has_open_trial()
-            && self.view().other_seeds(&self.seeds).all(has_led_to_new_node)
+            && self.seeds.others(inputs).all(has_led_to_new_node)
     }
 }

@@ -9,23 +9,23 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use super::Inputs;
 use crate::id::NodeId;
 use crate::members::Members;
-use crate::node::inspector::Inspector;
-use crate::node::round::seeds::loops::Trials;
-use crate::node::round::seeds::search::SeedSearch;
-use crate::node::{Node, View};
+
+use loops::Trials;
+use search::SeedSearch;
 
 /// The seed addresses, and the nodes that they have led to.
 #[derive(Clone, Debug, Default)]
-pub(in crate::node) struct Seeds {
+pub(crate) struct Seeds {
     /// Sorted, and without duplicates.
-    pub(in crate::node) addrs: Vec<SocketAddr>,
+    pub(crate) addrs: Vec<SocketAddr>,
     /// The node that last replied at each address. Every key is in `addrs`.
-    pub(in crate::node) replied: BTreeMap<SocketAddr, NodeId>,
+    pub(crate) replied: BTreeMap<SocketAddr, NodeId>,
     /// The addresses for which the catch-up does not wait.
-    pub(in crate::node) optional: BTreeSet<SocketAddr>,
-    pub(in crate::node) search: SeedSearch,
+    pub(crate) optional: BTreeSet<SocketAddr>,
+    pub(super) search: SeedSearch,
     trials: Trials,
     /// The addresses that have returned this node's request with its source address unchanged.
     proxies: BTreeSet<SocketAddr>,
@@ -33,7 +33,7 @@ pub(in crate::node) struct Seeds {
 
 impl Seeds {
     /// Replaces the addresses, and drops the results for those that are no longer seeds.
-    pub(in crate::node) fn set(&mut self, mut addrs: Vec<SocketAddr>) {
+    pub(crate) fn set(&mut self, mut addrs: Vec<SocketAddr>) {
         addrs.sort_unstable();
         addrs.dedup();
 
@@ -46,7 +46,7 @@ impl Seeds {
     }
 
     /// Records a peer's reply to a request that was sent to `addr`, if that is a seed address.
-    pub(in crate::node) fn record_reply(&mut self, addr: SocketAddr, peer: &str) {
+    pub(crate) fn record_reply(&mut self, addr: SocketAddr, peer: &str) {
         if self.addrs.binary_search(&addr).is_ok() {
             self.replied.insert(addr, NodeId::from(peer));
             self.search.retain(|other| *other != addr);
@@ -55,26 +55,21 @@ impl Seeds {
 
     /// Returns whether an address has led back to this node, but may still turn out to lead to
     /// others.
-    pub(in crate::node) fn has_open_trial(&self) -> bool {
+    pub(crate) fn has_open_trial(&self) -> bool {
         self.trials.open().next().is_some()
     }
 
-    pub(in crate::node) fn was_asked(&self, addr: &SocketAddr) -> bool {
+    pub(crate) fn was_asked(&self, addr: &SocketAddr) -> bool {
         self.replied.contains_key(addr) || self.search.is_unanswered(addr)
     }
 
     /// Returns whether a seed address has returned this node's request with its source unchanged.
-    pub(in crate::node) fn seems_proxy(&self, addr: &SocketAddr) -> bool {
+    pub(crate) fn seems_proxy(&self, addr: &SocketAddr) -> bool {
         self.proxies.contains(addr)
     }
 
     /// Returns whether a seed address still leads to another node.
-    pub(in crate::node) fn is_foreign(
-        &self,
-        addr: &SocketAddr,
-        own_id: &NodeId,
-        members: &Members,
-    ) -> bool {
+    pub(crate) fn is_foreign(&self, addr: &SocketAddr, own_id: &NodeId, members: &Members) -> bool {
         // A node's address can pass to its replacement, whereas a balancer outlives its backends.
         let is_vacated = !self.search.is_alias(addr) && !self.is_live(addr, members);
         self.leads_to_other(addr, own_id) && !is_vacated
@@ -86,7 +81,7 @@ impl Seeds {
     }
 
     /// Returns whether this peer has replied at a seed address.
-    pub(in crate::node) fn is_seed(&self, peer: &str) -> bool {
+    pub(crate) fn is_seed(&self, peer: &str) -> bool {
         self.replied.values().any(|seed| **seed == *peer)
     }
 
@@ -94,48 +89,35 @@ impl Seeds {
     ///
     /// Advertising the address is not enough: a malicious member could advertise those of all
     /// seeds, and so keep a partition from healing.
-    pub(in crate::node) fn is_live(&self, addr: &SocketAddr, members: &Members) -> bool {
+    pub(crate) fn is_live(&self, addr: &SocketAddr, members: &Members) -> bool {
         let peer = self.replied.get(addr).and_then(|peer| members.get(peer));
         peer.is_some_and(|member| {
             member.is_live() && (member.contact.is_at(addr) || self.search.is_alias(addr))
         })
     }
-}
 
-impl View<'_> {
+    pub(super) fn is_optional(&self, addr: &SocketAddr) -> bool {
+        self.optional.contains(addr)
+    }
+
     /// Returns the seed addresses to which this node can send.
-    pub(in crate::node) fn usable_seeds(self, seeds: &Seeds) -> impl Iterator<Item = SocketAddr> {
-        seeds.addrs.iter().copied().filter(move |seed| self.own.addresses.can_use(seed))
+    pub(crate) fn usable(&self, inputs: Inputs<'_>) -> impl Iterator<Item = SocketAddr> {
+        self.addrs.iter().copied().filter(move |seed| inputs.addresses.can_use(seed))
     }
 
     /// Returns the seed addresses at which another node may be.
-    pub(in crate::node) fn other_seeds(self, seeds: &Seeds) -> impl Iterator<Item = &SocketAddr> {
-        let own = &self.own.addresses;
-        seeds.addrs.iter().filter(move |addr| {
+    pub(crate) fn others(&self, inputs: Inputs<'_>) -> impl Iterator<Item = &SocketAddr> {
+        let own = inputs.addresses;
+        self.addrs.iter().filter(move |addr| {
             // A load balancer leads both to this node and to others.
-            let is_shared = seeds.leads_to_other(addr, &self.config.node_id);
+            let is_shared = self.leads_to_other(addr, &inputs.config.node_id);
             (is_shared || !own.is_own(addr)) && !own.means_this_host(addr)
         })
     }
-}
 
-impl Node {
-    /// Returns whether all seed addresses lead to this node, so that it has no cluster to join.
-    ///
-    /// This is also the case if no [seed addresses](Node::set_seed_addrs) are set. An address of
-    /// another host that loops back to this node may be a load balancer, so it only counts after
-    /// further requests have found no other node there.
-    pub fn is_its_only_seed(&self) -> bool {
-        self.view().other_seeds(&self.seeds).next().is_none() && !self.seeds.has_open_trial()
-    }
-}
-
-impl Inspector<'_> {
-    /// Returns whether the node has no live peer, and would be its only seed without the addresses
-    /// that `is_excluded` selects.
-    pub fn is_alone_without(self, is_excluded: impl Fn(&SocketAddr) -> bool) -> bool {
-        let Self { node } = self;
-        node.members.live() == 0 && node.view().other_seeds(&node.seeds).all(is_excluded)
+    /// Returns whether all seed addresses lead to this node.
+    pub(crate) fn lead_only_here(&self, inputs: Inputs<'_>) -> bool {
+        self.others(inputs).next().is_none() && !self.has_open_trial()
     }
 }
 

@@ -16,10 +16,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::node::exchange::Purpose;
-use crate::node::{Node, Target};
+use super::Seeds;
+use crate::join::Inputs;
+use crate::path::Target;
 use crate::time::Timestamp;
 
 /// A search that gets no reply speeds up until it covers all addresses in about this many steps.
@@ -145,40 +147,36 @@ impl SeedSearch {
     }
 }
 
-impl Node {
-    /// Starts an exchange with whichever node is at a seed address.
-    pub(in crate::node) fn ask_seed(&mut self, addr: SocketAddr) {
-        let search = &mut self.seeds.search;
+impl Seeds {
+    /// Records a request to a seed address, or returns `false` if it must not be sent yet.
+    pub(crate) fn try_request(&mut self, addr: SocketAddr, inputs: Inputs<'_>) -> bool {
+        let search = &mut self.search;
         // A connection-oriented transport queues a request until its dial ends, so further ones
         // would pile up. One per interval keeps it dialling as often as its backoff allows.
-        if self.link.max_peers.is_some() && self.members.live() == 0 {
-            let is_allowed = search.try_attempt(addr, self.config.gossip_interval, self.now);
+        if inputs.link.max_peers.is_some() && inputs.members.live() == 0 {
+            let is_allowed = search.try_attempt(addr, inputs.config.gossip_interval, inputs.now);
             if !is_allowed {
-                return;
+                return false;
             }
         }
 
-        search.unanswered_since.entry(addr).or_insert(self.now);
-        self.gossip_with(Target::addr(addr), Purpose::Round);
+        search.unanswered_since.entry(addr).or_insert(inputs.now);
+        true
     }
 
     /// Returns whether the open requests to a seed will get no reply: they have come back to this
     /// node, or the transport has dropped them because it could not connect.
-    pub(in crate::node) fn are_requests_lost(&self, target: &Target) -> bool {
-        let search = &self.seeds.search;
-        let has_connections = self.link.max_peers.is_some();
+    pub(crate) fn are_requests_lost(&self, target: &Target, inputs: Inputs<'_>) -> bool {
+        let search = &self.search;
+        let has_connections = inputs.link.max_peers.is_some();
         let is_lost = |addr| {
-            search.looped.contains(addr) || (has_connections && search.is_silent(addr, self.now))
+            search.looped.contains(addr) || (has_connections && search.is_silent(addr, inputs.now))
         };
         target.node_id.is_none() && target.addrs.iter().all(is_lost)
     }
 
     /// Returns whether a message to `target` should use a new connection, even if one is open.
-    ///
-    /// On a connection-oriented transport, check this for each [`Transmit`](crate::Transmit). It is
-    /// `true` for seeds that may be load balancers, and for some retries of unresponsive seeds. If
-    /// a driver ignores it, parts of a cluster that share only such a seed may not find each other.
-    pub fn wants_fresh_dial(&self, target: &Target) -> bool {
+    pub(crate) fn wants_fresh_dial(&self, target: &Target, inputs: Inputs<'_>) -> bool {
         // Only requests to a bare address go to seeds.
         let (None, None, [addr]) = (&target.node_id, target.last_path, &*target.addrs) else {
             return false;
@@ -186,78 +184,79 @@ impl Node {
 
         // This request may be meant to move a member to a better path (rule P9). That would fail,
         // because a transport drops a fresh connection to a node to which it is already connected.
-        let member = self.seeds.replied.get(addr).and_then(|peer| self.members.get(peer));
-        if member.is_some_and(|member| self.own.addresses.avoids_detour(&member.contact, *addr)) {
+        let member = self.replied.get(addr).and_then(|peer| inputs.members.get(peer));
+        if member.is_some_and(|member| inputs.addresses.avoids_detour(&member.contact, *addr)) {
             return false;
         }
 
-        let search = &self.seeds.search;
+        let search = &self.search;
         let has_looped =
-            search.looped.contains(addr) && !self.own.addresses.advertised().contains(addr);
+            search.looped.contains(addr) && !inputs.addresses.advertised().contains(addr);
         let may_be_balancer =
-            has_looped || self.seeds.trials.is_open(addr) || self.may_hide_others(addr);
+            has_looped || self.trials.is_open(addr) || self.may_hide_others(addr, inputs);
         // Only in every second round, because a firewall may allow nothing but the listening port.
-        let tries_new_port = search.is_silent(addr, self.now) && self.out.counters.rounds % 2 == 1;
+        let tries_new_port = search.is_silent(addr, inputs.now) && inputs.rounds % 2 == 1;
         may_be_balancer || tries_new_port
     }
 
     /// Returns whether a live member has replied at this seed address, and other nodes may be there
     /// too.
-    fn may_hide_others(&self, addr: &SocketAddr) -> bool {
-        let member = self.seeds.replied.get(addr).and_then(|peer| self.members.get(peer));
+    fn may_hide_others(&self, addr: &SocketAddr, inputs: Inputs<'_>) -> bool {
+        let member = self.replied.get(addr).and_then(|peer| inputs.members.get(peer));
         let Some(addrs) = member.map(|member| member.contact.addrs()) else { return false };
 
         // Without addresses, its log is still on its way.
         let is_alias = !addrs.is_empty() && !addrs.contains(addr);
-        let may_advertise_balancer = self.out.counters.rounds < YOUNG_ROUNDS
-            && self.link.max_peers.is_some_and(|max_peers| self.members.live() <= max_peers)
+        let may_advertise_balancer = inputs.rounds < YOUNG_ROUNDS
+            && inputs.link.max_peers.is_some_and(|max_peers| inputs.members.live() <= max_peers)
             && !addr.ip().is_loopback();
-        (is_alias || may_advertise_balancer) && self.seeds.is_live(addr, &self.members)
+        (is_alias || may_advertise_balancer) && self.is_live(addr, inputs.members)
     }
 
     /// Drops outdated results, and records where each seed address has led.
-    fn observe_seeds(&mut self) {
-        let search = &mut self.seeds.search;
-        if self.members.live() > 0 {
+    fn observe(&mut self, inputs: Inputs<'_>) {
+        let search = &mut self.search;
+        if inputs.members.live() > 0 {
             search.unanswered = 0;
             search.asked_alone.clear();
         }
 
-        search.asked_alone.retain(|addr, _| self.seeds.addrs.binary_search(addr).is_ok());
+        search.asked_alone.retain(|addr, _| self.addrs.binary_search(addr).is_ok());
 
-        for addr in self.seeds.addrs.iter().filter(|addr| self.own.addresses.is_own(addr)) {
+        for addr in self.addrs.iter().filter(|addr| inputs.addresses.is_own(addr)) {
             search.record_loop(*addr);
         }
-        for (addr, peer) in &self.seeds.replied {
-            if self.members.get(peer).is_some_and(|member| member.contact.addrs().contains(addr)) {
+        for (addr, peer) in &self.replied {
+            if inputs.members.get(peer).is_some_and(|member| member.contact.addrs().contains(addr))
+            {
                 search.advertised.insert(*addr);
             }
         }
     }
 
-    /// Occasionally contacts an alias, to look for other nodes behind it. Called in each round.
-    pub(crate) fn revisit_aliases(&mut self) {
-        self.observe_seeds();
-        let aliases: Vec<_> = (self.seeds.replied.keys().copied())
-            .filter(|addr| self.may_hide_others(addr) && self.own.addresses.can_use(addr))
+    /// Occasionally returns an alias, to look for other nodes behind it. Called in each round.
+    pub(crate) fn poll_aliases(
+        &mut self,
+        inputs: Inputs<'_>,
+        rng: &mut StdRng,
+    ) -> Option<SocketAddr> {
+        self.observe(inputs);
+        let aliases: Vec<_> = (self.replied.keys().copied())
+            .filter(|addr| self.may_hide_others(addr, inputs) && inputs.addresses.can_use(addr))
             .collect();
-        let Some(&alias) = aliases.choose(&mut self.rng) else { return };
+        let alias = *aliases.choose(rng)?;
 
         // The nodes share the work, so that the cluster sends about one request per `period`
         // rounds.
-        let period = (self.out.counters.rounds / ROUNDS_PER_GROWTH)
-            .clamp(MIN_ALIAS_PERIOD, MAX_ALIAS_PERIOD);
-        let nodes = (self.members.live() as u64 + 1).max(MIN_NODES);
-        if self.rng.random_range(0..period * nodes) == 0 {
-            self.gossip_with(Target::addr(alias), Purpose::Round);
-        }
+        let period = (inputs.rounds / ROUNDS_PER_GROWTH).clamp(MIN_ALIAS_PERIOD, MAX_ALIAS_PERIOD);
+        let nodes = (inputs.members.live() as u64 + 1).max(MIN_NODES);
+        (rng.random_range(0..period * nodes) == 0).then_some(alias)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use rand::SeedableRng;
-    use rand::rngs::StdRng;
 
     use super::*;
 
