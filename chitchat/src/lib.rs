@@ -268,6 +268,7 @@ pub mod __internal {
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
         remembered_seeds,
     };
+    pub use crate::handle::synced::{join_stage, reach_stage};
     pub use crate::logging::{Span, fallback_hint};
     pub use crate::shared::broadcast::expiring_keys::{ID_KEY, RelayedKey};
     pub use crate::system::background::{

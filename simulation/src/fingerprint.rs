@@ -42,8 +42,7 @@ impl Fingerprint {
 
     /// Adds how far the node has joined, which applications wait for and no message shows.
     pub(crate) fn add_milestones(&mut self, node: &Node) {
-        self.add(&(node.has_caught_up(), node.is_ready(), node.is_synced()));
-        self.add(&(node.is_its_only_seed(), node.has_bootstrapped()));
+        self.add(&(node.join_stage() as u8, node.is_its_only_seed(), node.has_bootstrapped()));
         self.add(&(node.incomplete_at_join(), Vec::from_iter(node.responding_seeds())));
     }
 }

@@ -1,27 +1,28 @@
 //! Checks that, once the network is calm, every node that can be synced is (rule P14).
 
+use chitchat_protocol::JoinStage;
+
 use crate::{Host, HostId, Sim};
 
 impl Host {
-    /// Whether `ChitchatHandle::is_ready` would be true for its node.
+    /// Whether its node is ready.
     pub fn is_ready(&self) -> bool {
-        self.running().is_ready() || self.running().is_its_only_seed()
+        self.running().is_ready()
     }
 
-    /// Whether `ChitchatHandle::synced` would return for its node.
+    /// Whether its node is synced.
     pub fn is_synced(&self) -> bool {
-        let node = self.running();
-        node.is_synced() || (node.is_its_only_seed() && node.has_bootstrapped())
+        self.running().is_synced()
     }
 }
 
 impl Sim {
     /// The hosts whose nodes are not synced, although they can be.
     ///
-    /// A node cannot be synced if it has found no peer at its seeds, or if the state of a live
-    /// member exceeds its limits.
+    /// A node cannot be synced if it has found no peer at its seeds. If the state of a live member
+    /// exceeds its limits, it only has to catch up.
     pub fn unsynced(&self) -> Vec<HostId> {
-        let can_be_synced = |host: &Host| {
+        let is_behind = |host: &Host| {
             let node = host.running();
             let health = node.health(host.clock(self.now));
             let is_oversized = |node_id: &str| {
@@ -30,10 +31,12 @@ impl Sim {
             };
 
             let has_source = host.live() > 1 || node.is_its_only_seed();
-            has_source && !health.keys().any(|node_id| is_oversized(node_id))
+            let has_oversized = health.keys().any(|node_id| is_oversized(node_id));
+            let expected = if has_oversized { JoinStage::CaughtUp } else { JoinStage::Synced };
+            has_source && node.join_stage() < expected
         };
 
-        let unsynced = self.running().filter(|(_, host)| !host.is_synced() && can_be_synced(host));
+        let unsynced = self.running().filter(|(_, host)| !host.is_synced() && is_behind(host));
         unsynced.map(|(id, _)| id).collect()
     }
 

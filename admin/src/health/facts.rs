@@ -84,7 +84,7 @@ impl Facts<'_> {
         let expires_at = stats.transport.credentials_expire_at;
         Facts {
             close_reason: node.close_reason(),
-            has_joined: checkup.join_report().is_some(),
+            has_joined: checkup.has_joined(),
             caught_up,
             has_state,
             snapshot,

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chitchat::{ChitchatHandle, Error, JoinReport, NodeId, Stats};
-use futures_util::FutureExt as _;
-use tokio::task::unconstrained;
-use tokio::time::{Instant, timeout};
+use chitchat::__internal::{join_stage, reach_stage};
+use chitchat::protocol::JoinStage;
+use chitchat::{ChitchatHandle, Error, NodeId, Stats};
+use tokio::time::Instant;
 
 use self::facts::Facts;
 use crate::api::{NodeCondition, ProblemKind};
@@ -24,9 +24,6 @@ use crate::health::rejections::Rejections;
 use crate::key_store::KeyStore;
 use crate::leases::Leases;
 use crate::writer::Writer;
-
-/// How often a waiting client checks whether only states beyond the limits are missing.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Checkup {
     pub(crate) node: ChitchatHandle,
@@ -76,37 +73,25 @@ impl Checkup {
         self.since.elapsed().min(self.node.gossip_interval().saturating_mul(rounds))
     }
 
-    /// `None` while the node waits for the state of its cluster.
-    pub(crate) fn join_report(&self) -> Option<JoinReport> {
-        unconstrained(self.node.joined()).now_or_never()?.ok()
+    /// Whether the node has received the state of a cluster, or has no seed except itself.
+    pub(crate) fn has_joined(&self) -> bool {
+        join_stage(&self.node) >= JoinStage::Joined
     }
 
-    /// Records whether the node has caught up by now, and returns that. It never becomes false again.
+    /// Records whether the node has caught up by now, and returns that.
+    ///
+    /// It never becomes false again, so that new seeds do not take a first node out of service.
     pub(crate) fn update_caught_up(&self) -> bool {
-        let caught_up = self.node.is_synced()
-            || self.caught_up.load(Ordering::Relaxed)
-            || self.has_all_it_can_hold();
-        self.caught_up.fetch_or(caught_up, Ordering::Relaxed);
-        caught_up
+        let caught_up = join_stage(&self.node) >= JoinStage::CaughtUp;
+        self.caught_up.fetch_or(caught_up, Ordering::Relaxed) || caught_up
     }
 
     /// Waits until the node has caught up. Fails if it stops first.
     pub(crate) async fn caught_up(&self) -> Result<(), Error> {
         while !self.update_caught_up() {
-            timeout(CHECK_INTERVAL, self.node.synced()).await.unwrap_or(Ok(()))?;
+            reach_stage(&self.node, JoinStage::CaughtUp).await?;
         }
         Ok(())
-    }
-
-    /// A state beyond this node's limits never arrives. To wait for it would let one member keep
-    /// all nodes that restart out of service.
-    fn has_all_it_can_hold(&self) -> bool {
-        let Some(JoinReport { incomplete, .. }) = self.join_report() else { return false };
-        let (oversized, snapshot) = (self.oversized(), self.node.snapshot());
-        let is_settled = |owner: &NodeId| {
-            oversized.iter().any(|(other, _)| other == owner) || snapshot.node(owner).is_some()
-        };
-        !oversized.is_empty() && incomplete.iter().all(is_settled)
     }
 
     /// The nodes whose state exceeds a limit of this one, with the limit.

@@ -121,6 +121,6 @@ pub(crate) async fn stats(State(view): State<Arc<View>>) -> Json<Stats> {
 
 /// `GET /v1/seeds`
 pub(crate) async fn seeds(State(view): State<Arc<View>>) -> Json<api::Seeds> {
-    let joined = view.has_joined();
+    let joined = view.checkup.has_joined();
     Json(api::Seeds { seeds: view.node.snapshot().seeds().to_vec(), joined })
 }

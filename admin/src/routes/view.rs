@@ -38,14 +38,6 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Whether the node has joined its cluster. Does not wait for that.
-    pub(crate) fn has_joined(&self) -> bool {
-        // `joined` gives up on states that stop arriving. If none has arrived, the node is cut off.
-        self.checkup
-            .join_report()
-            .is_some_and(|report| report.incomplete.is_empty() || self.node.snapshot().len() > 1)
-    }
-
     /// Waits briefly until the node has caught up, and fails otherwise. Call it before a response
     /// from which a client would conclude that a member or key does not exist.
     pub(crate) async fn require_caught_up(&self, remedy: &str) -> Result<(), ErrorResponse> {

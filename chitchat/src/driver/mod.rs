@@ -23,8 +23,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use chitchat_protocol::__internal::{Inspector, suspicious_counts};
 use chitchat_protocol::{
-    Counters, Event, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin, Path, PathInfo,
-    Target, Timestamp, Transmit,
+    Counters, Event, JoinStage, Node, NodeHealth, NodeId, Notary, NotaryError, Notice, Origin,
+    Path, PathInfo, Target, Timestamp, Transmit,
 };
 use chitchat_transport::__internal::FailureLog;
 use chitchat_transport::{
@@ -321,7 +321,7 @@ impl Driver {
         let now = self.shared.clock.now();
         self.address_checks.unreachable.record(&report, &self.shared.snapshot(), now);
 
-        let joined = self.shared.progress.borrow().joined;
+        let joined = self.shared.progress.borrow().stage > JoinStage::Started;
         if let Some(line) = logging::report_line(&report, joined)
             && !is_routine(&*self.shared.core()?, &report, &self.shared.local_addrs)
             && let Some(suppressed) = self.limiter.allow(line, now)
@@ -427,7 +427,7 @@ impl Driver {
     /// Logs what the node is waiting for, once, if it takes unusually long to be synced.
     fn log_slow_sync(&mut self) -> Result<(), CloseReason> {
         let is_due = self.sync_check_due.take_if(|due| *due <= Instant::now()).is_some();
-        if !is_due || self.shared.progress.borrow().synced {
+        if !is_due || self.shared.progress.borrow().stage >= JoinStage::Synced {
             return Ok(());
         }
 
@@ -513,12 +513,9 @@ impl Driver {
     /// Notifies callers that wait for joining or leaving. Called with the lock held.
     fn publish_progress(&self, core: &Core) {
         let last = *self.shared.progress.borrow();
-        let joined = last.joined || core.has_joined();
         let left = last.left.or_else(|| core.node.leave_outcome());
-        let ready = last.ready || core.is_ready();
-        let synced = last.synced || core.is_synced();
 
-        let progress = Progress { joined, ready, synced, left };
+        let progress = Progress { stage: core.node.join_stage(), left };
         if progress != last {
             self.shared.progress.send_replace(progress);
         }

@@ -9,7 +9,7 @@ pub(crate) mod discovery;
 pub(crate) mod own_keys;
 pub(crate) mod readers;
 pub(crate) mod seeds;
-mod synced;
+pub(crate) mod synced;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use chitchat_protocol::__internal::Writes;
 use chitchat_protocol::{
-    Batch, ChitchatId, ClusterStateSnapshot, LeaveOutcome, NodeHealth, NodeId,
+    Batch, ChitchatId, ClusterStateSnapshot, JoinStage, LeaveOutcome, NodeHealth, NodeId,
 };
 
 use crate::handle::deferred::Flush;
@@ -638,7 +638,7 @@ impl ChitchatHandle {
     ///
     /// Returns [`Error::Closed`] if the node has stopped.
     pub async fn joined(&self) -> Result<JoinReport, Error> {
-        self.wait_for(|progress| progress.joined.then_some(())).await?;
+        synced::reach_stage(self, JoinStage::Stalled).await?;
         let core = self.shared().core()?;
         Ok(JoinReport {
             responding_seeds: core.node.responding_seeds().collect(),

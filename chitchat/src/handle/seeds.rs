@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chitchat_protocol::__internal::Inspector;
+
 use crate::handle::ChitchatHandle;
-use crate::shared::seeds::{Seed, has_only_remembered, pass_optional_addrs};
+use crate::shared::seeds::{Seed, pass_facts};
 
 /// A problem with the DNS lookups of a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
     let shared = node.shared();
     let mut core = shared.core_even_if_closed();
     core.seeds.remembered = seeds.iter().cloned().collect();
-    pass_optional_addrs(&mut core);
+    pass_facts(&mut core);
     shared.wake.notify_one();
 }
 
@@ -43,5 +45,5 @@ pub fn remembered_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
 /// Returns whether the node has no live peer, and only remembered seeds can lead it to one.
 #[must_use]
 pub fn has_only_remembered_seeds(node: &ChitchatHandle) -> bool {
-    has_only_remembered(&node.shared().core_even_if_closed())
+    Inspector::new(&node.shared().core_even_if_closed().node).has_only_stored_peers()
 }

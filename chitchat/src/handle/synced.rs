@@ -1,5 +1,7 @@
 //! Lets an application wait until a newly started node has a complete view of its cluster.
 
+use chitchat_protocol::JoinStage;
+
 use crate::handle::ChitchatHandle;
 use crate::types::error::Error;
 
@@ -35,21 +37,37 @@ impl ChitchatHandle {
     ///
     /// Returns [`Error::Closed`] if the node stops before it is synced.
     pub async fn synced(&self) -> Result<(), Error> {
-        self.wait_for(|progress| progress.synced.then_some(())).await
+        reach_stage(self, JoinStage::Synced).await
     }
 
     /// Returns whether the node is [synced](Self::synced).
     #[must_use]
     pub fn is_synced(&self) -> bool {
-        self.shared().progress.borrow().synced
+        join_stage(self) >= JoinStage::Synced
     }
 
     /// Returns whether the node has the state of its seeds, for use in a readiness check.
     ///
     /// Unlike [`is_synced`](Self::is_synced), this does not wait for a running cluster to contact
     /// its only seed. A first node is therefore ready immediately, and so are those that join it.
+    /// Nor does it wait for a state that exceeds this node's [limits](crate::Limits).
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.shared().progress.borrow().ready
+        join_stage(self) >= JoinStage::Ready
     }
+}
+
+/// Returns how far a node has joined its cluster.
+#[must_use]
+pub fn join_stage(node: &ChitchatHandle) -> JoinStage {
+    node.shared().progress.borrow().stage
+}
+
+/// Waits until a node has reached this stage, or a later one.
+///
+/// # Errors
+///
+/// Returns [`Error::Closed`] if the node stops first.
+pub async fn reach_stage(node: &ChitchatHandle, stage: JoinStage) -> Result<(), Error> {
+    node.wait_for(|progress| (progress.stage >= stage).then_some(())).await
 }

@@ -18,7 +18,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use chitchat_protocol::__internal::{Draft, Writes};
-use chitchat_protocol::{ClusterStateSnapshot, Event, LeaveOutcome, Node, Timestamp, diff_members};
+use chitchat_protocol::{
+    ClusterStateSnapshot, Event, JoinStage, LeaveOutcome, Node, Timestamp, diff_members,
+};
 use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
 
@@ -62,12 +64,7 @@ pub(crate) enum StopRequest {
 /// The milestones that the application can wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// This node has received the state of its cluster, or is the only one.
-    pub(crate) joined: bool,
-    /// Like `joined`, but no state is missing because its transfer stalled.
-    pub(crate) ready: bool,
-    /// Like `ready`, but a seed that has just started has had time to be contacted by its cluster.
-    pub(crate) synced: bool,
+    pub(crate) stage: JoinStage,
     /// The outcome of a graceful leave, once it has finished.
     pub(crate) left: Option<LeaveOutcome>,
 }
@@ -366,24 +363,6 @@ impl Shared {
 }
 
 impl Core {
-    /// Returns whether this node has received the state of its cluster, or is its own only seed.
-    pub(crate) fn has_joined(&self) -> bool {
-        self.node.has_caught_up() || self.is_only_seed()
-    }
-
-    pub(crate) fn is_ready(&self) -> bool {
-        self.node.is_ready() || self.is_only_seed()
-    }
-
-    pub(crate) fn is_synced(&self) -> bool {
-        self.node.is_synced() || (self.is_only_seed() && self.node.has_bootstrapped())
-    }
-
-    fn is_only_seed(&self) -> bool {
-        let has_no_other_seed = self.seeds.are_resolved() && self.node.is_its_only_seed();
-        has_no_other_seed || seeds::have_remembered_timed_out(self)
-    }
-
     /// Publishes the state if it has changed: first the snapshot, then the events.
     ///
     /// This wakes readers under the lock, which only schedules their tasks.
@@ -428,7 +407,7 @@ impl Core {
 
     pub(crate) fn publish_notices(&mut self, notices: Vec<OperatorNotice>) {
         for notice in &notices {
-            seeds::observe_notice(&mut self.seeds, notice);
+            seeds::observe_notice(self, notice);
         }
         self.notices.push(notices);
     }

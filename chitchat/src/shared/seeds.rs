@@ -1,15 +1,14 @@
 //! The *seeds*, which are the addresses through which a node joins its cluster.
 //!
-//! A starting node waits briefly for its seeds before it considers its view complete (*synced*). It
-//! does not wait for *optional* seeds, which are unlikely to reply.
+//! The protocol decides how long a starting node waits for them. This module only passes on what
+//! lookups and the transport have found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat_protocol::__internal::Inspector;
-use chitchat_protocol::Notice;
+use chitchat_protocol::{Notice, SeedFacts};
 use chitchat_transport::{AddressFamily, Report, UnreachableReason};
 use tokio::time::Instant;
 
@@ -21,17 +20,14 @@ use crate::types::notice::OperatorNotice;
 /// How long the lookups of a name must keep failing before that is reported. Resolvers fail now and
 /// then, and containers that start together get their names one after the other.
 pub(crate) const FAILURE_GRACE: Duration = Duration::from_secs(10);
-/// How long a node that is its own only configured seed waits for its remembered seeds. Their hosts
-/// may still be booting, but they may also be gone for good.
-const REMEMBERED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node's seeds, indexed by `host:port`, and the results of resolving them.
 #[derive(Debug, Default)]
 pub(crate) struct Seeds {
     pub(crate) by_name: BTreeMap<Arc<str>, Seed>,
-    /// The seeds that were not configured, but stored as peers before a restart. They are optional.
+    /// The seeds that were not configured, but stored as peers before a restart.
     pub(crate) remembered: BTreeSet<String>,
-    /// The addresses that have a closed port or no route. They are optional too.
+    /// The addresses that have a closed port or no route.
     unreachable: BTreeSet<SocketAddr>,
     /// Whether a peer is running, but it and this node do not accept each other.
     has_met_rejection: bool,
@@ -98,13 +94,15 @@ impl Seeds {
         self.by_name.values().any(|seed| seed.addrs.contains(addr)) && !self.is_configured(addr)
     }
 
-    /// Returns the addresses that a starting node does not wait for.
-    fn optional_addrs(&self) -> Vec<SocketAddr> {
+    fn facts(&self) -> SeedFacts {
         let configured: BTreeSet<_> = self.configured().flat_map(|(_, seed)| &seed.addrs).collect();
+        let stored = self.addrs().into_iter().filter(|addr| !configured.contains(addr));
 
-        let mut addrs = self.addrs();
-        addrs.retain(|addr| self.unreachable.contains(addr) || !configured.contains(addr));
-        addrs
+        let mut facts = SeedFacts::default();
+        facts.has_unresolved_name = !self.are_resolved();
+        facts.stored_peers = stored.collect();
+        facts.has_met_rejection = self.has_met_rejection;
+        facts
     }
 
     pub(crate) fn are_resolved(&self) -> bool {
@@ -152,46 +150,33 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
         core.seeds.replace(&names);
         core.node.set_seed_names(names);
         pass_addrs(core, shared);
-
-        // A node that counted as joined only because it had no seeds now has some to wait for.
-        shared.progress.send_modify(|progress| {
-            progress.joined = core.has_joined();
-            progress.ready &= progress.joined;
-            progress.synced &= progress.joined;
-        });
         shared.seeds_changed.notify_one();
 
+        // A node that counted as joined only because it had no seeds now has some to wait for.
+        core.node.publish();
+        let stage = core.node.join_stage();
         let snapshot = Arc::new(core.node.snapshot().clone());
-        ((), core.replace(shared, snapshot))
+        let publication = core.replace(shared, snapshot);
+        shared.progress.send_modify(|progress| progress.stage = stage);
+        ((), publication)
     })
 }
 
-pub(crate) fn has_only_remembered(core: &Core) -> bool {
-    let Core { node, seeds, .. } = core;
-    !seeds.remembered.is_empty()
-        && seeds.are_resolved()
-        && Inspector::new(node).is_alone_without(|addr| seeds.only_remembers(addr))
-}
-
-/// Returns whether the node has waited in vain for remembered seeds, and has no others to wait for.
-///
-/// It still contacts them. Time is counted in rounds, so that a pause of the process does not count.
-pub(crate) fn have_remembered_timed_out(core: &Core) -> bool {
-    let rounds = u32::try_from(core.node.counters().rounds).unwrap_or(u32::MAX);
-    let time_awake = core.node.config().gossip_interval.saturating_mul(rounds);
-    time_awake >= REMEMBERED_TIMEOUT && !core.seeds.has_met_rejection && has_only_remembered(core)
-}
-
-/// Records a notice which shows that the remembered seeds are not gone, so that they do not time
-/// out. A node with the wrong credentials or clock would otherwise count as a cluster of its own.
-pub(crate) fn observe_notice(seeds: &mut Seeds, notice: &OperatorNotice) {
-    seeds.has_met_rejection |= match notice {
+/// Records a notice which shows that the remembered seeds are not gone.
+pub(crate) fn observe_notice(core: &mut Core, notice: &OperatorNotice) {
+    let seeds = &mut core.seeds;
+    let is_rejection = match notice {
         OperatorNotice::Transport(
             Report::IdentityRejected { addr, .. } | Report::RejectedByPeer { addr, .. },
         ) => seeds.only_remembers(addr),
         OperatorNotice::Node(Notice::NodeRejected { .. }) => true,
         _ => false,
     };
+
+    if is_rejection && !seeds.has_met_rejection {
+        seeds.has_met_rejection = true;
+        pass_facts(core);
+    }
 }
 
 /// Returns whether a report about a seed describes a normal situation, which is not logged.
@@ -248,12 +233,14 @@ pub(crate) fn observe_report(core: &mut Core, report: &Report) {
     let is_seed = core.seeds.by_name.values().any(|seed| seed.addrs.contains(addr));
     if is_seed && !core.seeds.unreachable.contains(addr) {
         core.seeds.unreachable.insert(*addr);
-        pass_optional_addrs(core);
+        pass_facts(core);
     }
 }
 
-pub(crate) fn pass_optional_addrs(core: &mut Core) {
-    core.node.set_optional_seed_addrs(core.seeds.optional_addrs());
+/// Tells the protocol what is known about the seeds, apart from their addresses.
+pub(crate) fn pass_facts(core: &mut Core) {
+    core.node.set_optional_seed_addrs(core.seeds.unreachable.iter().copied().collect());
+    core.node.set_seed_facts(core.seeds.facts());
 }
 
 /// Passes the known addresses to the protocol.
@@ -262,6 +249,6 @@ pub(crate) fn pass_addrs(core: &mut Core, shared: &Shared) {
     shared.tallies.seed_addresses.set(addrs.len() as u64);
     core.seeds.unreachable.retain(|addr| addrs.binary_search(addr).is_ok());
     core.node.set_seed_addrs(addrs);
-    pass_optional_addrs(core);
+    pass_facts(core);
     shared.wake.notify_one();
 }

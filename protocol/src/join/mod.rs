@@ -4,6 +4,7 @@
 //! - [`contacts`] tracks the addresses that belong neither to members nor to seeds.
 //! - [`catch_up`] decides when the cluster's state has arrived, and [`progress`] connects it to the
 //!   seeds.
+//! - [`stage`] combines both into the one [`JoinStage`] that is reported.
 //!
 //! [`Join`] is a state machine without I/O. It takes events and [`Inputs`], and returns whom to ask.
 
@@ -11,6 +12,7 @@ mod catch_up;
 mod contacts;
 mod progress;
 mod seeds;
+mod stage;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -27,7 +29,9 @@ use crate::time::Timestamp;
 use catch_up::CatchUp;
 pub(crate) use catch_up::{RangeReply, StateAtPeer, SyncObstacle, has_just_started};
 use contacts::Contacts;
+pub use seeds::SeedFacts;
 use seeds::Seeds;
+pub use stage::JoinStage;
 
 /// A node without live peers asks its seeds this many times per interval (rule P2). Otherwise a
 /// lost request, or a seed that starts a moment later, would cost a whole interval.
@@ -61,6 +65,8 @@ pub(crate) struct Join {
     pub(crate) seeds: Seeds,
     pub(crate) contacts: Contacts,
     pub(crate) catch_up: CatchUp,
+    /// The highest stage so far. It stays even if a seed address stops leading back to this node.
+    stage: JoinStage,
 }
 
 impl Join {
@@ -69,6 +75,7 @@ impl Join {
             seeds: Seeds::default(),
             contacts: Contacts::default(),
             catch_up: CatchUp::new(interval, now),
+            stage: JoinStage::Started,
         }
     }
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use rand::rngs::StdRng;
 
 use super::catch_up::{Seed, SeedsFound, StateAtPeer, has_just_started};
-use super::{Inputs, Join, Requests, next_poll};
+use super::{Inputs, Join, JoinStage, Requests, next_poll};
 use crate::digest::{Digest, Layout};
 use crate::id::NodeId;
 use crate::members::Members;
@@ -35,16 +35,6 @@ impl Join {
             )
     }
 
-    /// Returns whether a seed may be another node.
-    pub(crate) fn has_other_seeds(&self, inputs: Inputs<'_>) -> bool {
-        !self.has_resolved_seeds(inputs) || !self.seeds.lead_only_here(inputs)
-    }
-
-    /// Returns `false` while seeds are configured, but the driver has supplied no address for them.
-    fn has_resolved_seeds(&self, inputs: Inputs<'_>) -> bool {
-        !self.seeds.addrs.is_empty() || inputs.config.seeds.is_empty()
-    }
-
     /// Tells the catch-up what the seeds have led to, so that it can decide whether to bootstrap a
     /// cluster. Called in each round.
     pub(crate) fn look_for_elders(&mut self, inputs: Inputs<'_>) {
@@ -57,7 +47,7 @@ impl Join {
             let mut at_seed = members.filter(|member| member.contact.is_at(seed)).peekable();
             at_seed.peek().is_some() && at_seed.all(|member| !self.catch_up.is_elder(member))
         };
-        let are_new = self.has_resolved_seeds(inputs) && self.seeds.others(inputs).all(is_new);
+        let are_new = self.seeds.are_resolved(inputs) && self.seeds.others(inputs).all(is_new);
 
         let seeds = if self.have_trials_found_no_elder(inputs) {
             SeedsFound::Itself
@@ -126,7 +116,7 @@ impl Join {
 
     /// Returns a member that can confirm what a seed has only vouched for provisionally.
     pub(crate) fn voucher_to_ask(&self, members: &Members) -> Option<NodeId> {
-        if !self.catch_up.is_ready() || self.catch_up.is_synced() {
+        if self.catch_up.stage() != JoinStage::Ready {
             return None;
         }
 

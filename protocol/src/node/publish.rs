@@ -125,8 +125,8 @@ impl Node {
 
     /// Updates the [snapshot](Node::snapshot), and returns it if it changed.
     ///
-    /// Call this after every call that modifies the node. It also updates [`Node::has_caught_up`]
-    /// and [`Node::is_synced`]. Its cost depends on what changed, not on the size of the state.
+    /// Call this after every call that modifies the node. It also updates [`Node::join_stage`].
+    /// Its cost depends on what changed, not on the size of the state.
     ///
     /// To get the events between two snapshots, use [`diff`](crate::diff).
     pub fn publish(&mut self) -> Option<&ClusterStateSnapshot> {
@@ -144,6 +144,9 @@ impl Node {
         if self.out.dirty.is_empty() {
             self.review_catch_up();
         }
+        let (join, inputs, _) = self.split_join();
+        join.update_stage(inputs);
+
         self.publish_nodes(dirty)
     }
 

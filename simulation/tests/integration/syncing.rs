@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chitchat_protocol::JoinStage;
 use chitchat_simulation::{HostId, Links, Sim, for_seeds, text_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -46,8 +47,7 @@ fn a_node_is_not_synced_while_a_live_member_exceeds_its_limits() {
     let new = sim.add_host(config, &[0]);
     sim.start(new);
     sim.run_rounds(60);
-    assert!(sim.host(new).running().has_caught_up());
-    assert!(!sim.host(new).running().is_synced());
+    assert_eq!(sim.host(new).running().join_stage(), JoinStage::CaughtUp);
     assert_eq!(sim.unsynced(), [0; 0], "the checker excuses it");
 
     sim.set(1, "key", "small");

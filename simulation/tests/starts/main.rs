@@ -5,6 +5,7 @@ mod balancers;
 mod cases;
 mod harness;
 mod silences;
+mod stages;
 mod table;
 
 use chitchat_simulation::{Row, quick_or_full};

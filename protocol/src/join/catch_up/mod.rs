@@ -33,6 +33,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::JoinStage;
 use crate::id::{Incarnation, NodeId};
 use crate::members::{Member, Members};
 use crate::snapshot::NodeStatus;
@@ -45,17 +46,6 @@ pub(crate) use pass::{RangeReply, StateAtPeer};
 
 /// The number of consecutive replies that a second seed may miss, which allows for packet loss.
 const MAX_MISSES: u8 = 3;
-
-/// How far a node has caught up. A node never returns to an earlier stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
-    Started,
-    /// A pass has ended, but states may be missing. From here on, `Node::has_caught_up` is true.
-    Joined,
-    /// Only states that exceed this node's limits are missing.
-    SyncedWithinLimits,
-    Synced,
-}
 
 /// A seed address that may belong to another node.
 pub(crate) struct Seed {
@@ -101,7 +91,8 @@ struct Elder {
 #[derive(Clone, Debug)]
 pub(crate) struct CatchUp {
     interval: Duration,
-    stage: Stage,
+    /// How far passes and the bootstrap have taken this node. It never decreases.
+    stage: JoinStage,
     pass: Pass,
     /// The owners of the logs that were still missing after the first pass.
     incomplete: Vec<NodeId>,
@@ -116,7 +107,7 @@ pub(crate) struct CatchUp {
     silent_seeds: Vec<SocketAddr>,
     seeds: SeedsFound,
     /// A pass has ended with nothing missing, although peers may only have vouched provisionally.
-    is_ready: bool,
+    has_had_all_states: bool,
     /// The number of rounds since the start, which serves as a clock that stops during pauses.
     rounds: u32,
     /// This node's heartbeat in the current round.
@@ -137,7 +128,7 @@ impl CatchUp {
     pub(crate) fn new(interval: Duration, now: Timestamp) -> CatchUp {
         CatchUp {
             interval,
-            stage: Stage::Started,
+            stage: JoinStage::Started,
             pass: Pass::new(STALL_TIMEOUT.of(interval), now),
             incomplete: Vec::new(),
             seed: None,
@@ -146,7 +137,7 @@ impl CatchUp {
             second_seed: None,
             silent_seeds: Vec::new(),
             seeds: SeedsFound::Other,
-            is_ready: false,
+            has_had_all_states: false,
             rounds: 0,
             heartbeat: 0,
             elder: None,
@@ -155,17 +146,21 @@ impl CatchUp {
         }
     }
 
+    pub(crate) fn stage(&self) -> JoinStage {
+        self.stage
+    }
+
     /// Returns whether the first pass has ended.
     pub(crate) fn has_joined(&self) -> bool {
-        self.stage >= Stage::Joined
+        self.stage >= JoinStage::Joined
     }
 
     pub(crate) fn is_synced(&self) -> bool {
-        self.stage == Stage::Synced
+        self.stage == JoinStage::Synced
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.is_ready
+        self.stage >= JoinStage::Ready
     }
 
     pub(crate) fn has_bootstrapped(&self) -> bool {
@@ -233,13 +228,13 @@ impl CatchUp {
     ///
     /// `heartbeat` is the one in that reply, from which the peer can tell if this is provisional.
     pub(crate) fn vouches(&self, members: &Members, is_only_seed: bool, heartbeat: u64) -> bool {
-        if self.stage >= Stage::SyncedWithinLimits {
+        if self.stage >= JoinStage::CaughtUp {
             return true;
         }
 
         let may_be_first = self.seeds == SeedsFound::Itself && self.elder.is_none();
         let vouches_provisionally =
-            has_just_started(heartbeat) && (self.is_ready || is_only_seed || may_be_first);
+            has_just_started(heartbeat) && (self.is_ready() || is_only_seed || may_be_first);
         vouches_provisionally
             || (is_only_seed && self.has_bootstrapped)
             || self.has_state_of_new_cluster(members)
@@ -308,9 +303,23 @@ impl CatchUp {
         };
         self.has_bootstrapped |= self.rounds > last_round_of_wait;
 
-        // No running cluster has appeared, so what peers vouched for provisionally was everything.
-        if self.is_ready && self.has_state_of_new_cluster(members) {
-            self.stage = Stage::Synced;
+        if self.has_state_of_new_cluster(members) {
+            self.stage = self.stage.max(self.stage_in_new_cluster(members));
+        }
+    }
+
+    /// Returns the stage that needs no synced peer, because no running cluster has appeared.
+    fn stage_in_new_cluster(&self, members: &Members) -> JoinStage {
+        let is_oversized = |member: &Member| member.incoming.exceeded_limit().is_some();
+
+        if self.has_had_all_states {
+            // What peers have vouched for provisionally was everything.
+            JoinStage::Synced
+        } else if self.has_joined() && members.iter().any(|(_, member)| is_oversized(member)) {
+            // That state never arrives, and its owner may be gone before it can vouch.
+            JoinStage::CaughtUp
+        } else {
+            JoinStage::Started
         }
     }
 
@@ -479,14 +488,16 @@ impl CatchUp {
         let is_live = |owner: &NodeId| members.get(owner).is_some_and(Member::is_live);
         let is_conclusive = end.is_conclusive && !awaits_seed;
         let exceeds_limits = end.incomplete.iter().any(is_live);
-        self.is_ready |= is_conclusive && !exceeds_limits;
+        self.has_had_all_states |= is_conclusive && !exceeds_limits;
 
-        let stage = if !is_conclusive || end.is_provisional {
-            Stage::Joined
+        let stage = if !is_conclusive {
+            JoinStage::Joined
+        } else if end.is_provisional {
+            JoinStage::Ready
         } else if exceeds_limits {
-            Stage::SyncedWithinLimits
+            JoinStage::CaughtUp
         } else {
-            Stage::Synced
+            JoinStage::Synced
         };
         if !self.has_joined() {
             self.incomplete = end.incomplete;

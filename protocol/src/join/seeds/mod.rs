@@ -3,6 +3,7 @@
 //! A seed address does not always belong to one other node. It may be stale, be a load balancer
 //! (`search.rs`), or loop back to this node (`loops.rs`).
 
+mod facts;
 mod loops;
 mod search;
 
@@ -13,6 +14,7 @@ use super::Inputs;
 use crate::id::NodeId;
 use crate::members::Members;
 
+pub use facts::SeedFacts;
 use loops::Trials;
 use search::SeedSearch;
 
@@ -25,6 +27,7 @@ pub(crate) struct Seeds {
     pub(crate) replied: BTreeMap<SocketAddr, NodeId>,
     /// The addresses for which the catch-up does not wait.
     pub(crate) optional: BTreeSet<SocketAddr>,
+    pub(crate) facts: SeedFacts,
     pub(super) search: SeedSearch,
     trials: Trials,
     /// The addresses that have returned this node's request with its source address unchanged.
@@ -33,7 +36,9 @@ pub(crate) struct Seeds {
 
 impl Seeds {
     /// Replaces the addresses, and drops the results for those that are no longer seeds.
-    pub(crate) fn set(&mut self, mut addrs: Vec<SocketAddr>) {
+    ///
+    /// Returns whether they have changed.
+    pub(crate) fn set(&mut self, mut addrs: Vec<SocketAddr>) -> bool {
         addrs.sort_unstable();
         addrs.dedup();
 
@@ -42,7 +47,10 @@ impl Seeds {
         self.search.retain(is_seed);
         self.trials.retain(is_seed);
         self.proxies.retain(is_seed);
+
+        let has_changed = self.addrs != addrs;
         self.addrs = addrs;
+        has_changed
     }
 
     /// Records a peer's reply to a request that was sent to `addr`, if that is a seed address.
@@ -97,7 +105,7 @@ impl Seeds {
     }
 
     pub(super) fn is_optional(&self, addr: &SocketAddr) -> bool {
-        self.optional.contains(addr)
+        self.optional.contains(addr) || self.is_stored(addr)
     }
 
     /// Returns the seed addresses to which this node can send.

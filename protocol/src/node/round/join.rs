@@ -7,7 +7,9 @@ use rand::rngs::StdRng;
 
 use crate::event::Notice;
 use crate::id::NodeId;
-use crate::join::{Inputs, Join, RangeReply, Requests, SyncObstacle, has_just_started};
+use crate::join::{
+    Inputs, Join, JoinStage, RangeReply, Requests, SeedFacts, SyncObstacle, has_just_started,
+};
 use crate::message::Header;
 use crate::node::exchange::Purpose;
 use crate::node::inspector::Inspector;
@@ -24,7 +26,12 @@ impl Node {
     /// has no live peer, it contacts the seeds in the next
     /// [`handle_timeout`](Self::handle_timeout), which becomes due immediately.
     pub fn set_seed_addrs(&mut self, addrs: Vec<SocketAddr>) {
-        self.join.seeds.set(addrs);
+        let has_changed = self.join.seeds.set(addrs);
+        // With names, a new address is only another way to the same seed.
+        if has_changed && self.config.seeds.is_empty() {
+            self.join.record_new_seeds();
+        }
+
         if self.members.live() == 0 {
             self.timers.lower(Timer::Join, self.now);
         }
@@ -39,6 +46,10 @@ impl Node {
     ///
     /// The node does not resolve names, so also pass their addresses to [`Node::set_seed_addrs`].
     pub fn set_seed_names(&mut self, seeds: Vec<String>) {
+        if seeds != self.config.seeds {
+            self.join.record_new_seeds();
+        }
+
         self.published.seeds = seeds.as_slice().into();
         self.config.seeds = seeds;
     }
@@ -49,8 +60,20 @@ impl Node {
     /// addresses that refuse connections, have no route, or are only guesses. They are still
     /// contacted. Each call replaces the previous list, which is empty by default.
     pub fn set_optional_seed_addrs(&mut self, addrs: Vec<SocketAddr>) {
+        self.update_seeds(|join| join.seeds.optional = addrs.into_iter().collect());
+    }
+
+    /// Reports what only the driver can find out about the seeds, replacing any earlier facts.
+    ///
+    /// A driver that resolves all names before it passes their addresses does not need this.
+    pub fn set_seed_facts(&mut self, facts: SeedFacts) {
+        self.update_seeds(|join| join.seeds.facts = facts);
+    }
+
+    /// Applies a change that may end the wait for a seed.
+    fn update_seeds(&mut self, change: impl FnOnce(&mut Join)) {
         let was_waiting = self.join.awaits_seed();
-        self.join.seeds.optional = addrs.into_iter().collect();
+        change(&mut self.join);
         if was_waiting && !self.join.awaits_seed() {
             self.timers.lower(Timer::Join, self.now);
         }
@@ -98,34 +121,34 @@ impl Node {
         self.join.contacts.responder_at(addr, since)
     }
 
-    /// Returns whether this node has joined its cluster. Once `true`, it stays `true`.
+    /// Returns how far this node has joined its cluster, as of the last [`Node::publish`].
+    ///
+    /// The stage never decreases, with one exception: if the node has only reached it as its own
+    /// only seed, and has received no cluster's state, replacing its seeds starts the wait again.
+    pub fn join_stage(&self) -> JoinStage {
+        self.join.stage()
+    }
+
+    /// Returns whether the [stage](Node::join_stage) is beyond [`JoinStage::Started`].
     ///
     /// The snapshot then contains every node and key that a seed had when it replied, except for
     /// the nodes in [`Node::incomplete_at_join`]. If no seed replies for ten gossip intervals, or
     /// all seeds have just started, any other peer takes their place.
-    ///
-    /// The result is updated by [`Node::publish`].
     pub fn has_caught_up(&self) -> bool {
-        self.join.catch_up.has_joined()
+        self.join_stage() > JoinStage::Started
     }
 
-    /// Returns whether this node has received everything that an already synced peer had.
+    /// Returns whether the [stage](Node::join_stage) is at least [`JoinStage::Ready`].
+    pub fn is_ready(&self) -> bool {
+        self.join_stage() >= JoinStage::Ready
+    }
+
+    /// Returns whether the [stage](Node::join_stage) is [`JoinStage::Synced`].
     ///
     /// Unlike [`Node::has_caught_up`], this never gives up on a state, except that of a dead node
-    /// which exceeds this node's limits. The result is updated by [`Node::publish`], and once
-    /// `true`, it stays `true`.
-    ///
-    /// This takes a reply from a peer. A node that [is its only seed](Node::is_its_only_seed) may
-    /// have none, so it also has a complete view once it has [bootstrapped](Node::has_bootstrapped).
+    /// which exceeds this node's limits.
     pub fn is_synced(&self) -> bool {
-        self.join.catch_up.is_synced()
-    }
-
-    /// Like [`Node::is_synced`], but a seed that has only just started is enough.
-    ///
-    /// If that seed has restarted, the rest of its cluster may still be missing.
-    pub fn is_ready(&self) -> bool {
-        self.join.catch_up.is_ready()
+        self.join_stage() >= JoinStage::Synced
     }
 
     /// Returns whether this node has waited in vain for a running cluster, and started a new one.
@@ -253,11 +276,9 @@ impl Inspector<'_> {
         self.node.join.catch_up.obstacle(&self.node.members)
     }
 
-    /// Returns whether the node has no live peer, and would be its only seed without the addresses
-    /// that `is_excluded` selects.
-    pub fn is_alone_without(self, is_excluded: impl Fn(&SocketAddr) -> bool) -> bool {
-        let Self { node } = self;
-        node.members.live() == 0 && node.join.seeds.others(node.join_inputs()).all(is_excluded)
+    /// Returns whether the node has no live peer, and only stored peers can lead it to one.
+    pub fn has_only_stored_peers(self) -> bool {
+        self.node.join.seeds.are_only_stored(self.node.join_inputs())
     }
 
     /// Returns whether the node still looks for a member at `addr` that it has removed as untrusted.
