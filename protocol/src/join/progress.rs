@@ -56,7 +56,11 @@ impl Join {
         } else {
             SeedsFound::Other
         };
-        self.catch_up.start_round(inputs.members, seeds, inputs.heartbeat, inputs.now);
+        // Without configured seeds, a node is the one that others are given as theirs.
+        let is_first = self.seeds.addrs.iter().all(|addr| self.seeds.is_stored(addr));
+        let is_seed =
+            self.seeds.include_this_node(inputs) || (is_first && self.seeds.are_resolved(inputs));
+        self.catch_up.start_round(inputs.members, seeds, is_seed, inputs.heartbeat, inputs.now);
     }
 
     /// Records the log versions in a reply: those that its digest lists, and the sender's own.

@@ -120,3 +120,69 @@ fn a_node_is_synced_although_its_new_seed_stops_right_after_the_join() {
         cluster.until_within(10 * SECOND, "it is synced", |it| it.node(1).is_synced()).await;
     });
 }
+
+/// Starts a seed that finds a node which has waited for it, and has not been synced by it yet.
+async fn seed_with_an_elder(seed: u64) -> Cluster {
+    let mut cluster = start(seed, 1).await;
+    cluster.crash(0);
+    cluster.add_node().await;
+    cluster.run_for(5 * SECOND).await;
+
+    cluster.restart(0).await;
+    cluster.until("the elder is ready", |cluster| cluster.node(1).is_ready()).await;
+    cluster.run_for(SECOND).await;
+    cluster
+}
+
+#[test]
+fn a_seed_waits_six_intervals_after_its_last_elder_has_left_or_closed_its_port() {
+    for leaves in [true, false] {
+        for_each_seed(2, async |seed| {
+            let mut cluster = seed_with_an_elder(seed).await;
+            if leaves {
+                cluster.leave(1).await;
+            } else {
+                cluster.crash_process(1);
+            }
+
+            cluster.run_for(2 * SECOND).await;
+            assert!(!cluster.node(0).is_synced());
+
+            cluster.add_node().await;
+            let are_synced = |it: &Cluster| it.node(0).is_synced() && it.node(2).is_synced();
+            cluster.until_within(8 * SECOND, "both are synced", are_synced).await;
+        });
+    }
+}
+
+#[test]
+fn a_seed_waits_a_minute_for_an_elder_that_has_fallen_silent() {
+    for_each_seed(2, async |seed| {
+        let mut cluster = seed_with_an_elder(seed).await;
+        cluster.crash(1);
+
+        cluster.run_for(55 * SECOND).await;
+        assert!(!cluster.node(0).is_synced());
+        cluster.until_within(15 * SECOND, "it is synced", |it| it.node(0).is_synced()).await;
+    });
+}
+
+#[test]
+fn an_elder_that_leaves_does_not_end_the_wait_for_one_that_has_fallen_silent() {
+    for [leaver, silent] in [[1, 2], [2, 1]] {
+        for_each_seed(2, async |seed| {
+            let mut cluster = start(seed, 1).await;
+            cluster.crash(0);
+            cluster.add_node().await;
+            cluster.add_node().await;
+            cluster.run_for(5 * SECOND).await;
+            cluster.restart(0).await;
+            cluster.run_for(SECOND).await;
+
+            cluster.crash(silent);
+            cluster.leave(leaver).await;
+            cluster.run_for(50 * SECOND).await;
+            assert!(!cluster.node(0).is_synced());
+        });
+    }
+}

@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use super::JoinStage;
 use crate::id::{Incarnation, NodeId};
+use crate::liveness::is_refused;
 use crate::members::{Member, Members};
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
@@ -268,11 +269,13 @@ impl CatchUp {
 
     /// Looks for elders, and bootstraps a cluster once the wait for one has timed out.
     ///
-    /// Call this in each round until the node is synced.
+    /// Call this in each round until the node is synced. `is_seed` is whether the members of a
+    /// running cluster would contact this node as one of their seeds.
     pub(crate) fn start_round(
         &mut self,
         members: &Members,
         seeds: SeedsFound,
+        is_seed: bool,
         heartbeat: u64,
         now: Timestamp,
     ) {
@@ -296,12 +299,17 @@ impl CatchUp {
             _ => {}
         }
 
-        let last_round_of_wait = match (&self.elder, seeds) {
-            (Some(elder), _) => elder.round.saturating_add(LOST_ELDER_TIMEOUT.0),
-            (None, SeedsFound::Itself | SeedsFound::NewNodes) => BOOTSTRAP_WAIT.0,
-            (None, SeedsFound::Other) => STALL_TIMEOUT.0,
+        let wait_for_seeds = match seeds {
+            SeedsFound::Itself | SeedsFound::NewNodes => BOOTSTRAP_WAIT,
+            SeedsFound::Other => STALL_TIMEOUT,
         };
-        self.has_bootstrapped |= self.rounds > last_round_of_wait;
+        let wait_for_elders = self.elder.as_ref().map_or(0, |elder| {
+            // Any other members would contact a seed, as they do after its start.
+            let is_over = is_seed && self.have_elders_stopped(elder, members, now);
+            let timeout = if is_over { BOOTSTRAP_WAIT } else { LOST_ELDER_TIMEOUT };
+            elder.round.saturating_add(timeout.0)
+        });
+        self.has_bootstrapped |= self.rounds > wait_for_seeds.0.max(wait_for_elders);
 
         if self.has_state_of_new_cluster(members) {
             self.stage = self.stage.max(self.stage_in_new_cluster(members));
@@ -336,6 +344,21 @@ impl CatchUp {
                 Some(Elder { node_id: node_id.clone(), incarnation: member.incarnation, round })
             }
         };
+    }
+
+    /// Returns whether all lost elders are known to have stopped, so that no partition hides them.
+    fn have_elders_stopped(&self, elder: &Elder, members: &Members, now: Timestamp) -> bool {
+        let has_stopped = |member: &Member| member.has_left() || is_refused(member);
+        let is_lost_elder = |member: &&Member| {
+            let lead = self.lead_of(member, now.since(member.vitals.last_heartbeat_at()));
+            !member.is_live() && lead > BOOTSTRAP_WAIT.of(self.interval)
+        };
+
+        let has_first_stopped = members
+            .get(&elder.node_id)
+            .is_some_and(|member| member.incarnation != elder.incarnation || has_stopped(member));
+        let mut lost = members.iter().map(|(_, member)| member).filter(is_lost_elder);
+        has_first_stopped && lost.all(has_stopped)
     }
 
     /// Returns whether a live elder only seemed older, until this node's heartbeat jumped too.

@@ -56,9 +56,9 @@ fn a_member_is_no_longer_awaited_as_an_elder_once_the_own_heartbeat_has_jumped_t
     let members = elders(&config);
     let mut catch_up = CatchUp::new(config.gossip_interval, NOW);
 
-    catch_up.start_round(&members, SeedsFound::Other, 1, NOW);
+    catch_up.start_round(&members, SeedsFound::Other, false, 1, NOW);
     assert!(catch_up.awaits_elder());
 
-    catch_up.start_round(&members, SeedsFound::Other, 998, NOW);
+    catch_up.start_round(&members, SeedsFound::Other, false, 998, NOW);
     assert!(!catch_up.awaits_elder());
 }

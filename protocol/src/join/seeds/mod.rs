@@ -123,6 +123,16 @@ impl Seeds {
         })
     }
 
+    /// Returns whether a seed address leads to this node, and to no other.
+    pub(super) fn include_this_node(&self, inputs: Inputs<'_>) -> bool {
+        let own = inputs.addresses;
+        self.addrs.iter().any(|addr| {
+            let is_own =
+                own.is_own(addr) || own.means_this_host(addr) || self.search.has_looped(addr);
+            is_own && !self.leads_to_other(addr, &inputs.config.node_id)
+        })
+    }
+
     /// Returns whether all seed addresses lead to this node.
     pub(crate) fn lead_only_here(&self, inputs: Inputs<'_>) -> bool {
         self.others(inputs).next().is_none() && !self.has_open_trial()

@@ -107,6 +107,10 @@ impl SeedSearch {
         self.looped.insert(addr);
     }
 
+    pub(super) fn has_looped(&self, addr: &SocketAddr) -> bool {
+        self.looped.contains(addr)
+    }
+
     pub(super) fn is_unanswered(&self, addr: &SocketAddr) -> bool {
         self.unanswered_since.contains_key(addr)
     }
