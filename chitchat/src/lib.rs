@@ -266,7 +266,7 @@ pub mod __internal {
     pub use crate::handle::own_keys::{check_entry, expiring_keys};
     pub use crate::handle::seeds::{
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
-        remembered_seeds,
+        remembered_seeds, silent_seeds,
     };
     pub use crate::handle::synced::{join_stage, reach_stage};
     pub use crate::logging::{Span, fallback_hint};

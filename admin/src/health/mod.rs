@@ -19,6 +19,7 @@ use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
 
 use self::facts::Facts;
+pub(crate) use self::verdict::listed;
 use crate::api::{NodeCondition, ProblemKind};
 use crate::health::rejections::Rejections;
 use crate::key_store::KeyStore;

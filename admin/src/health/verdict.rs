@@ -324,7 +324,7 @@ fn oversized_state((owner, limit): &(NodeId, &str)) -> Finding {
 }
 
 /// The first few names.
-fn listed(names: &[String]) -> String {
+pub(crate) fn listed(names: &[String]) -> String {
     let more = if names.len() > MAX_NAMED { ", …" } else { "" };
     names[..names.len().min(MAX_NAMED)].join(", ") + more
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use chitchat::__internal::Span as Brief;
+use chitchat::__internal::silent_seeds;
 use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
@@ -13,7 +14,7 @@ use tokio::time::timeout;
 use crate::access::Access;
 use crate::api::{self, Status};
 use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
-use crate::health::Checkup;
+use crate::health::{Checkup, listed};
 use crate::routes::json_parts::{self, Parts};
 use crate::routes::monitor::Records;
 use crate::routes::query::KeyFilter;
@@ -44,9 +45,16 @@ impl View {
         let limit = self.node.gossip_interval().saturating_mul(CATCH_UP_INTERVALS);
         let limit = limit.clamp(MIN_CATCH_UP_WAIT, MAX_CATCH_UP_WAIT);
 
-        let outcome = timeout(limit, self.checkup.caught_up()).await;
-        Ok(outcome
-            .map_err(|_| ErrorResponse::unavailable(format!("{NOT_CAUGHT_UP}; {remedy}")))??)
+        if let Ok(outcome) = timeout(limit, self.checkup.caught_up()).await {
+            return Ok(outcome?);
+        }
+
+        let cause = match &silent_seeds(&self.node)[..] {
+            [] => String::new(),
+            [seed] => format!(", and the seed {seed} has not responded"),
+            seeds => format!(", and the seeds {} have not responded", listed(seeds)),
+        };
+        Err(ErrorResponse::unavailable(format!("{NOT_CAUGHT_UP}{cause}; {remedy}")))
     }
 
     /// Fails while the node misses its stored peers. It counts as caught up after a minute, but may

@@ -47,3 +47,14 @@ pub fn remembered_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
 pub fn has_only_remembered_seeds(node: &ChitchatHandle) -> bool {
     Inspector::new(&node.shared().core_even_if_closed().node).has_only_stored_peers()
 }
+
+/// Returns the seeds from which the node is still waiting for a reply, as they were given to it.
+#[must_use]
+pub fn silent_seeds(node: &ChitchatHandle) -> Vec<String> {
+    let core = node.shared().core_even_if_closed();
+    let silent = BTreeSet::from_iter(Inspector::new(&core.node).silent_seeds());
+
+    let is_silent = |seed: &Seed| seed.addrs.is_empty() || !seed.addrs.is_disjoint(&silent);
+    let seeds = core.seeds.by_name.iter().filter(|(_, seed)| is_silent(seed));
+    seeds.map(|(name, _)| name.to_string()).collect()
+}

@@ -20,8 +20,9 @@ impl ChitchatHandle {
     /// running cluster, a dead or unknown seed gets six intervals to reply, unless its port is
     /// closed or there is no route to it.
     ///
-    /// This waits indefinitely if no seed replies, or if the state of a live node exceeds this
-    /// node's [limits](crate::Limits). A synced node stays synced during later partitions.
+    /// This waits indefinitely if no seed replies, unless this node is a seed itself and the ports
+    /// of all others are closed. It also waits while the state of a live node exceeds this node's
+    /// [limits](crate::Limits). A synced node stays synced during later partitions.
     ///
     /// This method is cancel-safe.
     ///

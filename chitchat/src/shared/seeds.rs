@@ -29,6 +29,8 @@ pub(crate) struct Seeds {
     pub(crate) remembered: BTreeSet<String>,
     /// The addresses that have a closed port or no route.
     unreachable: BTreeSet<SocketAddr>,
+    /// The addresses whose port was closed according to the latest report about them.
+    closed: BTreeSet<SocketAddr>,
     /// Whether a peer is running, but it and this node do not accept each other.
     has_met_rejection: bool,
 }
@@ -100,6 +102,7 @@ impl Seeds {
 
         let mut facts = SeedFacts::default();
         facts.has_unresolved_name = !self.are_resolved();
+        facts.closed.clone_from(&self.closed);
         facts.stored_peers = stored.collect();
         facts.has_met_rejection = self.has_met_rejection;
         facts
@@ -223,18 +226,27 @@ fn has_socket(locals: &[SocketAddr], family: AddressFamily) -> bool {
     locals.is_empty() || locals.iter().any(|local| AddressFamily::of(*local) == family)
 }
 
-/// Makes a seed optional if the transport reports it as unreachable. It is still contacted.
+/// Records whether a seed is unreachable, and whether its port is closed. It is still contacted.
 pub(crate) fn observe_report(core: &mut Core, report: &Report) {
-    let Report::Unreachable { addr, reason, .. } = report else { return };
-    if !is_conclusive(reason) || core.node.is_synced() {
+    let (addr, reason) = match report {
+        Report::Unreachable { addr, reason, .. } => (addr, Some(reason)),
+        Report::RejectedByPeer { addr, .. } | Report::IdentityRejected { addr, .. } => (addr, None),
+        _ => return,
+    };
+    let Core { node, seeds, .. } = core;
+    if node.is_synced() || !seeds.by_name.values().any(|seed| seed.addrs.contains(addr)) {
         return;
     }
 
-    let is_seed = core.seeds.by_name.values().any(|seed| seed.addrs.contains(addr));
-    if is_seed && !core.seeds.unreachable.contains(addr) {
-        core.seeds.unreachable.insert(*addr);
-        pass_facts(core);
+    if reason.is_some_and(is_conclusive) {
+        seeds.unreachable.insert(*addr);
     }
+    if reason == Some(&UnreachableReason::PortClosed) {
+        seeds.closed.insert(*addr);
+    } else {
+        seeds.closed.remove(addr);
+    }
+    pass_facts(core);
 }
 
 /// Tells the protocol what is known about the seeds, apart from their addresses.
@@ -248,6 +260,7 @@ pub(crate) fn pass_addrs(core: &mut Core, shared: &Shared) {
     let addrs = core.seeds.addrs();
     shared.tallies.seed_addresses.set(addrs.len() as u64);
     core.seeds.unreachable.retain(|addr| addrs.binary_search(addr).is_ok());
+    core.seeds.closed.retain(|addr| addrs.binary_search(addr).is_ok());
     core.node.set_seed_addrs(addrs);
     pass_facts(core);
     shared.wake.notify_one();

@@ -47,7 +47,10 @@ impl Join {
             let mut at_seed = members.filter(|member| member.contact.is_at(seed)).peekable();
             at_seed.peek().is_some() && at_seed.all(|member| !self.catch_up.is_elder(member))
         };
-        let are_new = self.seeds.are_resolved(inputs) && self.seeds.others(inputs).all(is_new);
+        let is_among_seeds = self.seeds.include_this_node(inputs);
+        let has_no_elder = |seed| is_new(seed) || (is_among_seeds && self.seeds.is_closed(seed));
+        let are_new =
+            self.seeds.are_resolved(inputs) && self.seeds.others(inputs).all(has_no_elder);
 
         let seeds = if self.have_trials_found_no_elder(inputs) {
             SeedsFound::Itself

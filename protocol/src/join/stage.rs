@@ -69,8 +69,13 @@ impl Join {
     ///
     /// If not, this node is its own *only seed*.
     pub(crate) fn has_other_seeds(&self, inputs: Inputs<'_>) -> bool {
-        let is_given_up =
-            |addr| self.seeds.is_stored(addr) && self.seeds.have_stored_timed_out(inputs);
+        // Other nodes keep waiting for a closed seed, because nobody would contact them instead.
+        let is_first_seed =
+            self.catch_up.has_bootstrapped() && self.seeds.include_this_node(inputs);
+        let is_given_up = |addr| {
+            (is_first_seed && self.seeds.is_closed(addr))
+                || (self.seeds.is_stored(addr) && self.seeds.have_stored_timed_out(inputs))
+        };
 
         !self.seeds.are_resolved(inputs)
             || self.seeds.has_open_trial()

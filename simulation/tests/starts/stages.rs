@@ -88,3 +88,22 @@ fn a_node_catches_up_although_its_oversized_seed_fails_before_it_can_vouch() {
     sim.kill(0);
     sim.expect_within(12, "it catches up", |sim| stage(sim, new) == JoinStage::CaughtUp);
 }
+
+#[test]
+fn only_a_node_that_is_a_seed_itself_stops_waiting_for_closed_seeds() {
+    let cases: [(&[HostId], _); 3] = [
+        (&[0, 1], JoinStage::Synced),
+        (&[1], JoinStage::Started),
+        (&[0, 1, 2], JoinStage::Started),
+    ];
+    for (seeds, expected) in cases {
+        let mut sim = first_node(seeds, |facts| facts.closed = [Sim::addr_of(1)].into());
+        sim.run_rounds(5);
+        assert_eq!(stage(&sim, 0), JoinStage::Started);
+
+        for rounds in [2, 200] {
+            sim.run_rounds(rounds);
+            assert_eq!(stage(&sim, 0), expected, "seeds {seeds:?}");
+        }
+    }
+}

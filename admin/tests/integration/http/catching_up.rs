@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use chitchat::ChitchatHandle;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
+use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::api::{Node, Nodes};
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::text::incompressible;
@@ -61,6 +61,38 @@ async fn a_first_node_lists_itself() {
     let app = router(spawn(&MemoryNetwork::new(1), "10.0.0.1", "a", &[]).await);
 
     assert_eq!(get::<Nodes>(&app, "/v1/nodes").await.nodes.len(), 1);
+}
+
+/// Starts the first of three hosts that share one list of seeds.
+async fn first_of_three_seeds(network: &MemoryNetwork) -> Router {
+    let seeds = ["10.0.0.1:7280", "10.0.0.2:7280", "10.0.0.3:7280"];
+    let config = ChitchatConfig::builder("test", "a").listen([seeds[0]]).seeds(seeds).tokio_clock();
+    let config = config.build().expect("a configuration");
+    router(chitchat::spawn(config, network.transport()).await.expect("the node starts"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_lists_itself_after_six_intervals_if_the_ports_of_all_others_are_closed() {
+    let app = first_of_three_seeds(&MemoryNetwork::new(1)).await;
+
+    sleep(Duration::from_millis(2_900)).await;
+    assert_eq!(immediate_status(&app, "/v1/nodes"), None);
+    sleep(Duration::from_millis(200)).await;
+    assert_eq!(immediate_status(&app, "/v1/nodes"), Some(200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_names_only_the_seed_that_is_silent() {
+    let network = MemoryNetwork::new(1);
+    let [own, silent] = ["10.0.0.1:7280", "10.0.0.3:7280"].map(|it| it.parse().expect("valid"));
+    network.partition(&[own], &[silent]);
+    let app = first_of_three_seeds(&network).await;
+    sleep(Duration::from_secs(120)).await;
+
+    let (status, error) = error(&app, "GET", "/v1/nodes").await;
+    assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(error.contains("the seed 10.0.0.3:7280 has not responded"), "{error}");
+    assert!(error.contains("--no-wait"), "{error}");
 }
 
 /// Returns a node that has the state of its seed `a`, and still awaits that of another member.

@@ -62,7 +62,7 @@ pub(crate) struct Seed {
 pub(crate) enum SeedsFound {
     /// Each address has looped back to this node, and retries have found no elder there.
     Itself,
-    /// All seeds are known, and none is an elder.
+    /// All seeds are known or closed, and none is an elder.
     NewNodes,
     /// A seed is unknown, or an elder.
     Other,

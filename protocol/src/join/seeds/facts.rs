@@ -20,6 +20,11 @@ const STORED_PEER_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct SeedFacts {
     /// Whether the name of a seed has no address yet. It may turn out to be another node.
     pub has_unresolved_name: bool,
+    /// The seed addresses whose port was closed at the last attempt to reach them.
+    ///
+    /// If those of all other seeds are, a node that is a seed itself bootstraps a cluster after six
+    /// gossip intervals.
+    pub closed: BTreeSet<SocketAddr>,
     /// The seed addresses that were not configured, but stored as peers before a restart.
     ///
     /// They are [optional](crate::Node::set_optional_seed_addrs). A node that has no other seeds
@@ -41,6 +46,21 @@ impl Seeds {
 
     pub(in crate::join) fn is_stored(&self, addr: &SocketAddr) -> bool {
         self.facts.stored_peers.contains(addr)
+    }
+
+    /// Returns whether no node is running at a configured seed address, or has been since the start.
+    pub(in crate::join) fn is_closed(&self, addr: &SocketAddr) -> bool {
+        self.facts.closed.contains(addr)
+            && !self.is_stored(addr)
+            && !self.replied.contains_key(addr)
+    }
+
+    /// Returns the addresses of other seeds that have not replied, and are worth waiting for.
+    pub(crate) fn silent(&self, inputs: Inputs<'_>) -> impl Iterator<Item = &SocketAddr> {
+        let is_seed = self.include_this_node(inputs);
+        let is_settled =
+            move |addr| self.replied.contains_key(addr) || (is_seed && self.is_closed(addr));
+        self.others(inputs).filter(move |addr| !is_settled(addr))
     }
 
     /// Returns whether this node has no live peer, and only stored peers can lead it to one.

@@ -65,7 +65,8 @@ impl Node {
 
     /// Reports what only the driver can find out about the seeds, replacing any earlier facts.
     ///
-    /// A driver that resolves all names before it passes their addresses does not need this.
+    /// Call this if a name may be unresolved, if some seeds are stored peers, or if the transport
+    /// can detect closed ports.
     pub fn set_seed_facts(&mut self, facts: SeedFacts) {
         self.update_seeds(|join| join.seeds.facts = facts);
     }
@@ -274,6 +275,11 @@ impl Inspector<'_> {
     /// Explains why the node is not synced.
     pub fn sync_obstacle(self) -> SyncObstacle {
         self.node.join.catch_up.obstacle(&self.node.members)
+    }
+
+    /// Returns the addresses of the other seeds from which the node is still waiting for a reply.
+    pub fn silent_seeds(self) -> Vec<SocketAddr> {
+        self.node.join.seeds.silent(self.node.join_inputs()).copied().collect()
     }
 
     /// Returns whether the node has no live peer, and only stored peers can lead it to one.
