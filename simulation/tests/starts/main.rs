@@ -4,6 +4,7 @@
 mod balancers;
 mod cases;
 mod harness;
+mod rough;
 mod silences;
 mod stages;
 mod table;
