@@ -12,7 +12,7 @@ use super::catch_up::{Seed, SeedsFound, StateAtPeer, has_just_started};
 use super::{Inputs, Join, JoinStage, Requests, next_poll};
 use crate::digest::{Digest, Layout};
 use crate::id::NodeId;
-use crate::members::Members;
+use crate::members::{Member, Members};
 use crate::message::Header;
 use crate::transfers::Transfer;
 
@@ -61,8 +61,7 @@ impl Join {
         };
         // Without configured seeds, a node is the one that others are given as theirs.
         let is_first = self.seeds.addrs.iter().all(|addr| self.seeds.is_stored(addr));
-        let is_seed =
-            self.seeds.include_this_node(inputs) || (is_first && self.seeds.are_resolved(inputs));
+        let is_seed = is_among_seeds || (is_first && self.seeds.are_resolved(inputs));
         self.catch_up.start_round(inputs.members, seeds, is_seed, inputs.heartbeat, inputs.now);
     }
 
@@ -132,15 +131,23 @@ impl Join {
         Some(node_id.clone())
     }
 
+    /// Returns the member that has replied at a seed address, or else one that advertises it.
+    pub(super) fn member_at<'a>(
+        &self,
+        addr: &SocketAddr,
+        members: &'a Members,
+    ) -> Option<(&'a NodeId, &'a Member)> {
+        match self.seeds.replied.get(addr) {
+            Some(peer) => members.get_key_value(peer),
+            None => members.iter().find(|(_, member)| member.contact.is_at(addr)),
+        }
+    }
+
     /// Describes a seed address for the catch-up.
     fn seed_at(&self, addr: SocketAddr, members: &Members) -> Seed {
-        let member = match self.seeds.replied.get(&addr) {
-            Some(peer) => members.get_key_value(peer),
-            None => members.iter().find(|(_, member)| member.contact.is_at(&addr)),
-        };
         Seed {
             addr,
-            member: member.map(|(node_id, _)| node_id.clone()),
+            member: self.member_at(&addr, members).map(|(node_id, _)| node_id.clone()),
             is_optional: self.seeds.is_optional(&addr),
         }
     }

@@ -1,6 +1,10 @@
 //! Derives the one [`JoinStage`] that drivers and applications read (rule P14).
 
+use std::net::SocketAddr;
+
 use super::{Inputs, Join};
+use crate::liveness::is_refused;
+use crate::members::{Member, Members};
 
 /// How far a node has joined its cluster; see [`Node::join_stage`](crate::Node::join_stage).
 ///
@@ -69,16 +73,25 @@ impl Join {
     ///
     /// If not, this node is its own *only seed*.
     pub(crate) fn has_other_seeds(&self, inputs: Inputs<'_>) -> bool {
-        // Other nodes keep waiting for a closed seed, because nobody would contact them instead.
-        let is_first_seed =
-            self.catch_up.has_bootstrapped() && self.seeds.include_this_node(inputs);
+        // Other nodes keep waiting for their seeds, because no member would contact them instead.
+        let may_be_last_seed = self.catch_up.is_wait_over() && self.seeds.include_this_node(inputs);
+        let is_gone = |addr| self.seeds.is_closed(addr) || self.has_lost_seed(addr, inputs.members);
         let is_given_up = |addr| {
-            (is_first_seed && self.seeds.is_closed(addr))
+            (may_be_last_seed && is_gone(addr))
                 || (self.seeds.is_stored(addr) && self.seeds.have_stored_timed_out(inputs))
         };
 
         !self.seeds.are_resolved(inputs)
             || self.seeds.has_open_trial()
             || !self.seeds.others(inputs).all(is_given_up)
+    }
+
+    /// Returns whether the member at a seed address has died or left, and took no state with it that
+    /// this node is known to be missing.
+    fn has_lost_seed(&self, addr: &SocketAddr, members: &Members) -> bool {
+        let has_arrived = |member: &Member| member.version() > 0 || is_refused(member);
+
+        self.member_at(addr, members).is_some_and(|(_, seed)| !seed.is_live())
+            && members.iter().all(|(_, member)| has_arrived(member))
     }
 }

@@ -169,6 +169,20 @@ impl Case {
         self.started_at[other] <= self.started_at[host] - ELDER_LEAD
     }
 
+    /// Whether a node is alone, and has never met a seed that is silent. It cannot tell whether that
+    /// seed's cluster is running, so it has to keep waiting.
+    fn awaits_unknown_seed(&self, host: HostId) -> bool {
+        let is_unknown =
+            |seed| self.sim.host(host).status_of(self.sim.host(seed).node_id()).is_none();
+        let mut silent = (0..self.seeds).filter(|seed| self.fates[*seed] == Fate::FallsSilent);
+        self.running() == [host] && silent.any(is_unknown)
+    }
+
+    fn unsynced(&self) -> Option<HostId> {
+        let mut unchecked = self.running().into_iter().filter(|host| !self.checked.contains(host));
+        unchecked.find(|host| !self.awaits_unknown_seed(*host))
+    }
+
     fn has_elder_fallen_silent(&self) -> bool {
         let mut silent = (0..self.fates.len()).filter(|it| self.fates[*it] == Fate::FallsSilent);
         silent.any(|other| self.running().into_iter().any(|host| self.is_elder(other, host)))
@@ -188,13 +202,12 @@ fn every_node_is_synced_soon_after_the_calm_and_only_with_its_elders() {
 
         case.sim.links = Links::default();
         let limit = if case.has_elder_fallen_silent() { 70 * SECOND } else { 30 * SECOND };
-        while let Some(host) = case.running().into_iter().find(|it| !case.checked.contains(it)) {
+        while let Some(host) = case.unsynced() {
             assert!(
                 case.sim.now() < calm_at + limit,
-                "host {host} is not synced, with {} seeds: {}{}",
+                "host {host} is not synced, with {} seeds: {}",
                 case.seeds,
-                case.sim.describe(),
-                case.sim.trace()
+                case.sim.describe()
             );
             case.step();
         }

@@ -107,3 +107,15 @@ fn only_a_node_that_is_a_seed_itself_stops_waiting_for_closed_seeds() {
         }
     }
 }
+
+#[test]
+fn a_seed_is_synced_although_the_other_seed_fails_before_either_has_vouched() {
+    let mut sim = first_node(&[0, 1], |_| {});
+    let other = sim.add_host(Sim::config("node-1"), &[0, 1]);
+    sim.start(other);
+    sim.run_rounds(3);
+    assert_eq!((sim.host(0).live(), stage(&sim, 0)), (2, JoinStage::Started));
+
+    sim.kill(other);
+    sim.expect_within(40, "it is synced", |sim| stage(sim, 0) == JoinStage::Synced);
+}

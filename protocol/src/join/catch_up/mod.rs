@@ -123,6 +123,8 @@ pub(crate) struct CatchUp {
     vouches_after_round: u32,
     /// The wait for an elder has timed out, so this node may vouch without being synced.
     has_bootstrapped: bool,
+    /// That wait is over now, so no elder has appeared since.
+    is_wait_over: bool,
 }
 
 impl CatchUp {
@@ -144,6 +146,7 @@ impl CatchUp {
             elder: None,
             vouches_after_round: 0,
             has_bootstrapped: false,
+            is_wait_over: false,
         }
     }
 
@@ -166,6 +169,11 @@ impl CatchUp {
 
     pub(crate) fn has_bootstrapped(&self) -> bool {
         self.has_bootstrapped
+    }
+
+    /// Like `has_bootstrapped`, but `false` again while an elder that has appeared since is awaited.
+    pub(crate) fn is_wait_over(&self) -> bool {
+        self.is_wait_over
     }
 
     /// Returns whether the current pass has the full member list, and is only waiting for logs.
@@ -309,7 +317,8 @@ impl CatchUp {
             let timeout = if is_over { BOOTSTRAP_WAIT } else { LOST_ELDER_TIMEOUT };
             elder.round.saturating_add(timeout.0)
         });
-        self.has_bootstrapped |= self.rounds > wait_for_seeds.0.max(wait_for_elders);
+        self.is_wait_over = self.rounds > wait_for_seeds.0.max(wait_for_elders);
+        self.has_bootstrapped |= self.is_wait_over;
 
         if self.has_state_of_new_cluster(members) {
             self.stage = self.stage.max(self.stage_in_new_cluster(members));
@@ -348,7 +357,7 @@ impl CatchUp {
 
     /// Returns whether all lost elders are known to have stopped, so that no partition hides them.
     fn have_elders_stopped(&self, elder: &Elder, members: &Members, now: Timestamp) -> bool {
-        let has_stopped = |member: &Member| member.has_left() || is_refused(member);
+        let has_stopped = |member: &Member| member.is_marked() || is_refused(member);
         let is_lost_elder = |member: &&Member| {
             let lead = self.lead_of(member, now.since(member.vitals.last_heartbeat_at()));
             !member.is_live() && lead > BOOTSTRAP_WAIT.of(self.interval)
