@@ -12,8 +12,12 @@ use crate::limits::{Limits, LinkLimits, MAX_KEY_LEN, MAX_PACKED_LEN};
 use crate::liveness;
 use crate::log::{MAX_ADDRS, MAX_VERSION, OwnLimits, OwnLog};
 use crate::time::Timestamp;
-use crate::tuning::{DEFAULT_PUSH_RATE, Headroom, SHARED_SILENCE};
+use crate::tuning::{DEFAULT_PUSH_RATE, Headroom, Intervals};
 use crate::wire::{MAX_CREDENTIAL_LEN, VersionRange, single_entry_overhead};
+
+/// The default of `shared_silence_grace_period`. It covers an outage of ten intervals, and the time
+/// that connections take to recover from it.
+const SHARED_SILENCE: Intervals = Intervals(14);
 
 /// The settings of the protocol's state machine.
 ///

@@ -35,9 +35,15 @@ use crate::members::{Member, Members};
 use crate::partners::Network;
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{
-    BOOTSTRAP_WAIT, LEAVE_ROUND_TRIPS, LEAVE_SILENCE, MAX_LEAVE_TIME, RETRANSMISSION_TIMEOUT,
-};
+use crate::tuning::{BOOTSTRAP_WAIT, Intervals, MAX_LEAVE_TIME, RETRANSMISSION_TIMEOUT};
+
+/// The minimum time for which a leaving node waits for a silent peer.
+const LEAVE_SILENCE: Intervals = Intervals(2);
+
+/// The same timeout in round trips, which applies if it is longer than [`LEAVE_SILENCE`].
+///
+/// A handshake and an exchange take up to four round trips, and one attempt may be lost.
+const LEAVE_ROUND_TRIPS: u32 = 8;
 
 /// With three copies, a log survives the crash of two of its witnesses.
 const CONFIRMATIONS_NEEDED: usize = 3;

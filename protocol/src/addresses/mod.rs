@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::log::{MAX_ADDRS, canonical};
 use crate::members::Members;
 use crate::time::Timestamp;
-use crate::tuning::VOTE_LIFETIME;
+use crate::tuning::Intervals;
 
 pub(crate) use backoff::Backoff;
 use families::FamilyState;
@@ -41,6 +41,10 @@ pub use network::{HostAddr, Routes};
 use network::{HostNetwork, is_private, is_translator};
 pub(crate) use paths::assign_zone;
 use votes::{Vote, Votes};
+
+/// A vote on this node's address is dropped if it is older than this and a newer one differs.
+/// Otherwise stale votes would hide a move (rule P9).
+const VOTE_LIFETIME: Intervals = Intervals(20);
 
 /// The maximum number of looping addresses that are stored. A replayed request can add one.
 const MAX_LOOPS: usize = 32;

@@ -15,7 +15,11 @@ use crate::id::NodeId;
 use crate::members::Member;
 use crate::partners::Retries;
 use crate::time::Timestamp;
-use crate::tuning::CONTACT_LIFETIME;
+use crate::tuning::Intervals;
+
+/// How long an address passed to `Node::contact` is remembered after the last request, so that the
+/// caller can learn which node has replied.
+const CONTACT_LIFETIME: Intervals = Intervals(10);
 
 /// The addresses of both kinds.
 #[derive(Debug, Default)]

@@ -11,7 +11,12 @@ use std::time::Duration;
 use crate::liveness::Lag;
 use crate::queues::is_recent_exchange;
 use crate::time::Timestamp;
-use crate::tuning::{DEAF_AFTER, Intervals, OUTAGE, QUEUED_AFTER_PAUSE};
+use crate::tuning::{Intervals, OUTAGE, QUEUED_AFTER_PAUSE};
+
+/// The time without any message after which a node assumes a fault on its own side (rule D7).
+///
+/// This applies with at least two live peers, when replies are expected in every round.
+const DEAF_AFTER: Intervals = Intervals(3);
 
 /// The minimum number of deaths in a mass failure, however small the cluster is.
 const MIN_MASS_FAILURE: usize = 3;

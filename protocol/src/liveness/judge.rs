@@ -21,9 +21,19 @@ use crate::liveness::{Check, Liveness, is_refused};
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{
-    MAX_LEAVE_TIME, PROBE_TIME_PER_LAG, PROBERS, PROBES_PER_ROUND, UNPROBED_EXTRA_TIME,
-    probe_grace, probe_time,
+    MAX_LEAVE_TIME, PROBE_TIME_PER_LAG, PROBES_PER_ROUND, probe_grace, probe_time,
 };
+
+/// The approximate number of nodes that probe a suspect, so that a large cluster does not flood it.
+///
+/// If it replies, the others receive its heartbeat through gossip.
+const PROBERS: usize = 128;
+
+/// The extra time for a suspect that cannot be probed, as a fraction of its timeout.
+///
+/// This covers the four heartbeats that a malicious member can mask, and a crash is still detected
+/// in less than twice the usual time.
+const UNPROBED_EXTRA_TIME: f32 = 0.6;
 
 /// The network conditions that determine whether and how fast a probe can be answered.
 pub(crate) struct Reachability<'a> {

@@ -15,9 +15,15 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{
-    OUTAGE, QUEUED_AFTER_PAUSE, RESUME_BURST_COOLDOWN, TIMER_SLACK, tolerated_overrun,
-};
+use crate::tuning::{Intervals, OUTAGE, QUEUED_AFTER_PAUSE, tolerated_overrun};
+
+/// How late timers fire even on an idle machine. This much does not count as lag.
+const TIMER_SLACK: Duration = Duration::from_millis(2);
+
+/// The minimum time between the bursts of requests that a node sends after long pauses (rule D6).
+///
+/// Without it, a permanently overloaded machine would add to its own load.
+const RESUME_BURST_COOLDOWN: Intervals = Intervals(20);
 
 /// The number of pauses that are stored, which bounds memory. Older ones count towards the members'
 /// timeouts again.

@@ -21,9 +21,11 @@ use crate::node::timers::Timer;
 use crate::node::{Node, View};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 use crate::time::Timestamp;
-use crate::tuning::{
-    INITIAL_ROUND_TRIP, RECONNECT_ROUND_TRIPS, RETRANSMISSION_TIMEOUT, max_renewal_wait,
-};
+use crate::tuning::{INITIAL_ROUND_TRIP, RETRANSMISSION_TIMEOUT, max_renewal_wait};
+
+/// The round trips that are added to that wait if a connection may have been lost: one to find it
+/// closed, three for a handshake, and two for an exchange.
+const RECONNECT_ROUND_TRIPS: u32 = 6;
 
 /// Returns the protocol's own entries, with which the log of each incarnation starts.
 pub(crate) fn reserved_entries(addresses: &Addresses, config: &Config) -> Vec<InitialEntry> {

@@ -18,7 +18,21 @@ use rand::RngExt;
 use crate::digest::{fixed_hash, mix};
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{ACTIVE_SET_ROTATION, MAX_STARTUP_TIME, STARTUP_QUIET_TIME};
+use crate::tuning::Intervals;
+
+/// How often one member of the *active set*, the peers that a node gossips with under a connection
+/// limit, is replaced (rule P8).
+///
+/// Without rotation, a group of nodes could stay isolated by chance. Faster rotation costs
+/// handshakes, and leaves more unused connections open.
+const ACTIVE_SET_ROTATION: Duration = Duration::from_secs(60);
+
+/// The time without a new member that ends a node's startup, during which its active set is
+/// provisional.
+const STARTUP_QUIET_TIME: Intervals = Intervals(2);
+
+/// The maximum duration of that startup, because members may join a large cluster continuously.
+const MAX_STARTUP_TIME: Intervals = Intervals(8);
 
 /// A slowly changing set of live peers.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,16 @@
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::{CONNECTION_LIFETIME, INITIAL_REST, MAX_REST, REFRESH_WINDOW};
+use crate::tuning::{INITIAL_REST, Intervals, REFRESH_WINDOW};
+
+/// The maximum rest, which ensures that a member that has become reachable is found eventually.
+const MAX_REST: Intervals = Intervals(1_200);
+
+/// How long a peer counts as connected after a direct message from it.
+///
+/// Most gateways keep an unused mapping for at least this long, as transports do an idle
+/// connection.
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Each further miss makes the rest this many times as long.
 const REST_GROWTH: u32 = 4;

@@ -17,7 +17,13 @@ use crate::members::Member;
 use crate::partners::census::Census;
 use crate::partners::peers::Peers;
 use crate::partners::{Network, Partners};
-use crate::tuning::{EXPLORATION, PEER_TIMEOUT_DIVISOR};
+use crate::tuning::EXPLORATION;
+
+/// The divisor of the interval that gives a round's timeout for each peer.
+///
+/// The round then contacts the next peer, so that a dead one does not block it. The timeout is
+/// longer on a high-latency path, and shorter with a large fanout.
+const PEER_TIMEOUT_DIVISOR: usize = 10;
 
 /// The minimum probability per round of contacting a seed that belongs to no live member. It never
 /// decreases, so that the sides of a partition merge even after they have removed each other.

@@ -19,6 +19,7 @@
 //! The count also determines how long to delay *lists*, the messages from which neighbours detect
 //! lost pushes. Delays are multiples of the configured `push_delay`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::config::Config;
@@ -27,10 +28,67 @@ use crate::pushes::Wait;
 use crate::pushes::peers::Peers;
 use crate::time::Timestamp;
 use crate::tuning::{
-    BUSY_DELAYS, BUSY_HOLD, BUSY_STARTS, CHANGES_PER_DELAY, DELAY_PER_LAG, FEW_CHANGES, HIGH_LOAD,
-    LIMIT_RECOVERY, LIST_DELAYS, LIST_DELAYS_PER_CHANGE, LOAD_MEMORY, LOAD_PAUSE_DELAYS,
-    QUEUED_PEERS, QUIET_SHARE, SLOW_HOST_LAG, THROTTLED_WRITERS, busy_changes,
+    HIGH_LOAD, LIST_DELAYS, LOAD_MEMORY, MAX_PAUSE_DELAYS, QUEUED_PEERS, busy_changes,
 };
+
+/// The number of fast writers whose pauses keep the cluster below its limit.
+///
+/// With more, batching is cheaper than throttled pushes, and not much slower.
+const THROTTLED_WRITERS: f64 = 16.0;
+
+/// The range of a fast writer's pause at the limit, in push delays.
+const LOAD_PAUSE_DELAYS: RangeInclusive<u32> = 3..=MAX_PAUSE_DELAYS;
+
+/// The push delays that a list waits for each recent change, within [`LIST_DELAYS`].
+///
+/// As the write rate rises, each list covers more changes, so a node sends at most about ten per
+/// second.
+const LIST_DELAYS_PER_CHANGE: f64 = 0.7;
+
+/// The fraction of its limit to which the count of changes must fall to end the busy state.
+///
+/// This hysteresis prevents flapping near the limit. Fast writers are throttled from the same
+/// fraction.
+const QUIET_SHARE: f64 = 0.75;
+
+/// The maximum time for which a node stays busy after its limit was last exceeded.
+///
+/// Without it, one burst would permanently slow down a load just below the limit.
+const BUSY_HOLD: Duration = Duration::from_secs(20);
+
+/// Up to this count of changes, pushes cost no more than the exchanges that would replace them.
+const FEW_CHANGES: f64 = 8.0;
+
+/// The time in which the limit on changes recovers by one, after it was halved on a slow host.
+///
+/// Recovery is slow, because each failed return to pushes delays a second or two of writes. Above
+/// [`HIGH_LOAD`], it is faster in proportion to the full limit, or it would take half an hour.
+const LIMIT_RECOVERY: Duration = Duration::from_secs(2);
+
+/// The lag above which a host does not keep up with a high load of pushes.
+///
+/// It is above the 16 ms by which the timers of an idle Windows host can be late.
+const SLOW_HOST_LAG: Duration = Duration::from_millis(20);
+
+/// The count of recent joins above which exchanges replace pushes.
+///
+/// The nodes' trees then differ, so a push would reach many nodes several times.
+const BUSY_STARTS: f64 = 4.0;
+
+/// The base time for which a busy node collects changes before an exchange, in push delays.
+///
+/// An exchange has a digest and several messages, so it must be less frequent than a push.
+const BUSY_DELAYS: f64 = 5.0;
+
+/// The number of recently changed entries that add one push delay to [`BUSY_DELAYS`].
+///
+/// As the write rate rises, each exchange carries more, and the number of messages falls.
+const CHANGES_PER_DELAY: f64 = 64.0;
+
+/// The multiple of its lag that a busy node adds to the time before an exchange.
+///
+/// Lag indicates a machine that is short of CPU, where more exchanges would delay heartbeats.
+const DELAY_PER_LAG: u32 = 16;
 
 /// One delta counts as at most this many changes or entries. Otherwise a single fast writer would
 /// make the whole cluster look busy.

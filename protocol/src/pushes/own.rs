@@ -10,7 +10,12 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::pushes::load::cap_delay;
 use crate::time::Timestamp;
-use crate::tuning::{MAX_PAUSE_DELAYS, OWN_BURST};
+use crate::tuning::MAX_PAUSE_DELAYS;
+
+/// How far a node's writes may run ahead of the budget's rate before they are throttled.
+///
+/// With less, a small write would have to wait after each large one.
+const OWN_BURST: Duration = Duration::from_secs(1);
 
 /// Why a write of this node is not pushed immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

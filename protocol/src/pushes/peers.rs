@@ -2,7 +2,12 @@
 
 use crate::members::Members;
 use crate::time::Timestamp;
-use crate::tuning::{BEHIND_ONE_IN, QUEUED_PEERS};
+use crate::tuning::QUEUED_PEERS;
+
+/// If more than one in this many members is behind, a node batches from `HIGH_LOAD`.
+///
+/// With two sites of equal size, about half of the members are behind the link between them.
+const BEHIND_ONE_IN: usize = 3;
 
 /// Counts of the live members that have sent this node a request or a reply.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,7 +3,13 @@
 use std::time::Duration;
 
 use crate::time::Timestamp;
-use crate::tuning::BUDGET_BURST;
+
+/// The capacity of the budget, as a duration at its refill rate.
+///
+/// By default, this pays for 8 KB to a group and to four branches. There is no bandwidth estimate
+/// before that burst, and at 256 kbit/s a larger one would delay the node's heartbeats until it is
+/// marked dead.
+const BUDGET_BURST: Duration = Duration::from_secs(2);
 
 /// A budget in bytes that refills at a constant rate.
 ///

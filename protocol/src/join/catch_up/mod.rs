@@ -40,10 +40,16 @@ use crate::members::{Member, Members};
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
 use crate::transfers::Transfer;
-use crate::tuning::{BOOTSTRAP_WAIT, LOST_ELDER_TIMEOUT, STALL_TIMEOUT};
+use crate::tuning::{BOOTSTRAP_WAIT, Intervals, STALL_TIMEOUT};
 
 use pass::{Pass, PassResult};
 pub(crate) use pass::{RangeReply, StateAtPeer};
+
+/// How long joining nodes wait for an existing cluster with which they have lost contact.
+///
+/// With less, a brief partition would let them proceed without its state. Without a limit, the
+/// failure of that cluster would block them forever.
+const LOST_ELDER_TIMEOUT: Intervals = Intervals(120);
 
 /// The number of consecutive replies that a second seed may miss, which allows for packet loss.
 const MAX_MISSES: u8 = 3;

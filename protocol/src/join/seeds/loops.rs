@@ -16,7 +16,13 @@ use crate::config::Config;
 use crate::join::{Inputs, Join, Requests};
 use crate::members::Members;
 use crate::time::Timestamp;
-use crate::tuning::LOOP_LIFETIME;
+use crate::tuning::Intervals;
+
+/// The maximum time for which a node avoids an address that has looped its own request back.
+///
+/// Without a limit, a replayed request could make it ignore its only seed forever. The cost is one
+/// message to itself in each such period.
+const LOOP_LIFETIME: Intervals = Intervals(20);
 
 /// The cap on [`trial_time`]. A cluster's first node waits for its trial, which a long gossip
 /// interval should not prolong.

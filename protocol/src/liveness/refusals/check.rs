@@ -18,7 +18,13 @@ use std::time::Duration;
 use crate::digest::{Cell, HEARTBEAT_WRAP};
 use crate::liveness::Vitals;
 use crate::time::Timestamp;
-use crate::tuning::FALSE_REFUSAL_COOLDOWN;
+use crate::tuning::Intervals;
+
+/// How long a member is not checked again after a refusal has turned out to be false.
+///
+/// A forged refusal only works if the member is paused or two requests are lost, and this limits an
+/// attacker to one attempt per minute.
+const FALSE_REFUSAL_COOLDOWN: Intervals = Intervals(120);
 
 /// The number of unanswered requests before a member is refused. A forged refusal therefore only
 /// succeeds if two requests or replies are also lost.

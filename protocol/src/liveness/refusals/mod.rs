@@ -29,11 +29,16 @@ use crate::liveness::Liveness;
 use crate::members::{Member, Members};
 use crate::snapshot::NodeStatus;
 use crate::time::Timestamp;
-use crate::tuning::{CHECKS_PER_ROUND, INITIAL_ROUND_TRIP, MAX_ROUND_TRIP, MIN_REPLY_TIMEOUT};
+use crate::tuning::{INITIAL_ROUND_TRIP, MAX_ROUND_TRIP, MIN_REPLY_TIMEOUT};
 
 pub(crate) use check::{Check, Hint};
 use check::{Inputs, Step};
 use notify::Notifications;
+
+/// The maximum number of checks per round that find no closed port.
+///
+/// Each may need a handshake, and any peer can trigger them.
+const CHECKS_PER_ROUND: usize = 8;
 
 /// Returns whether all addresses of a member have refused, and nothing has shown since that it is
 /// alive.

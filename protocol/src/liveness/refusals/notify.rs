@@ -8,7 +8,17 @@ use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{NOTIFICATION_PERIOD, NOTIFIED_PER_ROUND};
+use crate::tuning::{Intervals, NOTIFICATION_FANOUT};
+
+/// The maximum number of peers that are notified of refusals in one round.
+///
+/// This is enough for a doubt, the accusation that follows it, and as many requests in return.
+const NOTIFIED_PER_ROUND: usize = 4 * NOTIFICATION_FANOUT;
+
+/// How long after a refusal a node notifies each peer that sends it a request.
+///
+/// By then, every node has had a few rounds to find out.
+const NOTIFICATION_PERIOD: Intervals = Intervals(4);
 
 /// The peers to notify of the latest finding. Each is notified at most once per finding.
 #[derive(Clone, Debug)]

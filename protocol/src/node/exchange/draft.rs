@@ -20,8 +20,14 @@ use crate::id::NodeId;
 use crate::members::Member;
 use crate::message::Header;
 use crate::node::View;
-use crate::tuning::{MAX_LEAVE_TIME, VERSION_LISTED};
+use crate::tuning::{Intervals, MAX_LEAVE_TIME};
 use crate::wire::size;
+
+/// How long after a change digests list a log's version explicitly (rule P11).
+///
+/// This lets the reply carry the missing entries. Afterwards, most nodes have the change, and the
+/// shared hash is cheaper.
+const VERSION_LISTED: Intervals = Intervals(3);
 
 /// One member's contribution to a digest.
 struct MemberDigest {

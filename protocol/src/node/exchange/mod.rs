@@ -27,12 +27,16 @@ use crate::message::Part;
 use crate::path::{Target, ValidatedPeer};
 use crate::time::Timestamp;
 use crate::transfers::{Pace, Settings};
-use crate::tuning::{
-    GOSSIP_WINDOW, INITIAL_ROUND_TRIP, MIN_REPLY_TIMEOUT, MIN_WINDOW, REQUEST_LIFETIME,
-};
+use crate::tuning::{INITIAL_ROUND_TRIP, MIN_REPLY_TIMEOUT, MIN_WINDOW, REQUEST_LIFETIME};
 
 use pending::Table;
 pub(crate) use pending::{Pending, Purpose, RequestOptions};
+
+/// The window of an ordinary gossip request, in bytes.
+///
+/// It is small because several peers may reply concurrently with the same changes. The rest follows
+/// in trains.
+const GOSSIP_WINDOW: usize = 16 << 10;
 
 /// The maximum number of retries, for the kinds of request that are retried at all.
 ///

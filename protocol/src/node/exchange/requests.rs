@@ -16,8 +16,11 @@ use crate::node::exchange::{Next, Pending, Purpose, RequestOptions};
 use crate::node::timers::Timer;
 use crate::node::{Node, Target, View};
 use crate::path::ValidatedPeer;
-use crate::tuning::{MEASUREMENT_COOLDOWN, MIN_WINDOW};
+use crate::tuning::{Intervals, MIN_WINDOW};
 use crate::wire::{EncodeOptions, size};
+
+/// The minimum time between two requests that only measure the round-trip time to a member.
+const MEASUREMENT_COOLDOWN: Intervals = Intervals(2);
 
 /// An encoded request.
 struct Request {

@@ -6,7 +6,11 @@ use crate::log::ForgetRequests;
 use crate::members::Member;
 use crate::node::Node;
 use crate::snapshot::NodeStatus;
-use crate::tuning::CERTAINLY_DEAD;
+use crate::tuning::Intervals;
+
+/// A request to forget a member applies only when the member has been dead here for this long,
+/// because a live one can look dead for a moment (rule L9).
+const CERTAINLY_DEAD: Intervals = Intervals(10);
 
 impl Node {
     /// Moves the members that are not alive towards their removal (rules L6, L7 and L9).

@@ -15,7 +15,16 @@ use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Timestamp;
-use crate::tuning::{BAN, DEBT_LIMIT_OF_CREDENTIALS, DEBT_LIMIT_OF_LOG};
+use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL};
+
+/// A log is postponed only when its debt exceeds this, so that a single restart or mismatch causes
+/// no delay.
+const DEBT_LIMIT_OF_LOG: Duration = Duration::from_millis(100);
+
+/// The debt limit that allows a burst of 500 untrusted credentials.
+///
+/// During a CA rotation, an honest peer forwards hundreds of them together.
+const DEBT_LIMIT_OF_CREDENTIALS: Duration = PRICE_OF_UNTRUSTED_CREDENTIAL.saturating_mul(499);
 
 /// Beyond this number of accounts, the smallest debt is forgiven.
 const MAX_ACCOUNTS: usize = 8_192;

@@ -13,6 +13,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chitchat_notary::{Notary, NotaryError, PublicKey};
 
@@ -25,7 +26,11 @@ use crate::node::receive::Context;
 use crate::node::replication::ledger::{Account, Ledger};
 use crate::node::timers::Timer;
 use crate::node::{Node, View};
-use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL, PRICE_OF_WRONG_SIGNATURE};
+use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL};
+
+/// The price of a wrong signature that came without its credential. Asking the same peer sooner
+/// would only bring the same signature again.
+const PRICE_OF_WRONG_SIGNATURE: Duration = Duration::from_secs(60);
 
 /// The number of members to verify again in one step, which takes a few milliseconds.
 const MEMBERS_PER_STEP: usize = 50;
