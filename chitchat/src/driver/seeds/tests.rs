@@ -7,11 +7,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chitchat_test_support::log::Log;
+use chitchat_transport::Report;
 use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
 use crate::handle::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
+use crate::shared::seeds::observe_report;
 use crate::{ChitchatConfig, ChitchatHandle, Notice, OperatorNotice};
 
 const NAME: &str = "seed.test:7280";
@@ -368,4 +370,34 @@ async fn the_advice_to_remove_a_silent_seed_is_only_for_a_configured_address() {
         let (_, line) = lines.iter().find(|(_, line)| line.contains(message)).unwrap();
         assert_eq!(line.contains("remove stale ones from `seeds`"), is_advised, "{line}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_no_longer_counts_as_closed_once_it_has_rejected_the_node() {
+    for rejects in [false, true] {
+        let network = MemoryNetwork::new(1);
+        let node = start(&network, 1, &["10.0.0.1:7280", "10.0.0.2:7280"]).await;
+        sleep(seconds(1)).await;
+        // This ends the reports of the closed port.
+        network.partition(&[addr(1)], &[addr(2)]);
+        sleep(seconds(1)).await;
+
+        if rejects {
+            let reason = "another secret".into();
+            let report = Report::RejectedByPeer { node_id: None, addr: addr(2), reason };
+            observe_report(&mut node.shared().core_even_if_closed(), &report);
+        }
+        sleep(seconds(30)).await;
+        assert_eq!(node.is_synced(), !rejects);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_a_seed_waits_for_the_name_of_another_one() {
+    let node = start(&MemoryNetwork::new(1), 1, &["10.0.0.1:7280", NAME]).await;
+    sleep(seconds(120)).await;
+    assert!(!node.is_ready());
+
+    publish(NAME, &[1], Duration::ZERO);
+    timeout(seconds(120), node.synced()).await.expect("it is the only seed").unwrap();
 }
