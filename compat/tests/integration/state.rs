@@ -122,8 +122,8 @@ async fn the_watcher_wakes_for_keys_and_deaths_and_applies_the_predicate() {
     let id = peer.chitchat_id().clone();
     until(&node, "it is timed", |view| view.failure_detection_timeout(&id).is_some()).await;
     drop(peer);
-    timeout(GRACE_PERIOD, watcher.changed()).await.unwrap().unwrap();
-    assert!(watcher.borrow().is_empty());
+    // The peer's version rises once more as it stops.
+    timeout(GRACE_PERIOD, watcher.wait_for(|live| live.is_empty())).await.unwrap().unwrap();
     until(&node, "it is dead", |view| view.dead_nodes().eq([&id])).await;
 }
 
