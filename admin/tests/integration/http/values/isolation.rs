@@ -109,3 +109,21 @@ async fn the_readers_own_keys_still_change() {
     reader.until("0 1 2 3 stale").await;
     reader.until("1 2 3 stale").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_key_of_a_node_that_is_heard_waits_for_its_renewal() {
+    let cluster = Cluster::start(1, 1, 1, None).await;
+    let reader = cluster.reader(0, "").await;
+    let renew = || cluster.nodes[1].set_with_ttl("service/web", "up", T * 6).expect("set");
+    renew();
+
+    sleep(T * 59 / 10).await;
+    cluster.cut_off(0..1);
+    renew();
+    sleep(T / 5).await;
+    assert_eq!(cluster.nodes[0].snapshot().node("1").expect("known").get("service/web"), None);
+
+    cluster.network.heal();
+    sleep(T * 4).await;
+    assert_eq!(reader.history(), ["1"]);
+}
