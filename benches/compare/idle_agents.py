@@ -52,13 +52,13 @@ def start(subject: str, index: int, secret: str, log: Path) -> Agent:
         )
 
 
-def wait_for(condition: Callable[[], bool], what: str) -> float:
+def wait_for(condition: Callable[[], bool], what: str, pause: float = 0.02) -> float:
     """Returns the seconds until the condition holds."""
     started_at = time.monotonic()
     while not condition():
         if time.monotonic() - started_at > TIMEOUT_SECONDS:
             sys.exit(f"timed out waiting until {what}")
-        time.sleep(0.02)
+        time.sleep(pause)
     return time.monotonic() - started_at
 
 

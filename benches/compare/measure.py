@@ -5,7 +5,8 @@ After a failed run, an undelivered write or a missing figure, it fails and chang
 
 Needs Linux with user namespaces, iproute2, gnuplot, and an idle machine with two cores or more.
 These environment variables name prebuilt programs, which are otherwise built first:
-CHITCHAT_BENCHES, CHITCHAT_BENCH_IROH and, for the section `serf`, CHITCHAT_AGENT.
+CHITCHAT_BENCHES, CHITCHAT_BENCH_IROH and, for the sections `serf` and `consul`, CHITCHAT_AGENT.
+CONSUL is the path of Consul, if PATH does not have it.
 """
 
 import argparse
@@ -27,7 +28,7 @@ def parse_arguments() -> argparse.Namespace:
         "sections",
         nargs="*",
         metavar="SECTION",
-        help=f"any of {', '.join(sections.ALL)} (default: all but serf)",
+        help=f"any of {', '.join(sections.ALL)} (default: all but serf and consul)",
     )
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument(

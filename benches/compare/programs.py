@@ -2,7 +2,9 @@
 
 import functools
 import os
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -24,6 +26,12 @@ def iroh() -> str:
 @functools.cache
 def agent() -> str:
     return find_or_build("CHITCHAT_AGENT", ROOT, "--profile bench --bin chitchat", "chitchat")
+
+
+def consul() -> str:
+    if found := shutil.which(os.environ.get("CONSUL", "consul")):
+        return os.path.abspath(found)
+    sys.exit("Consul is missing; install it, or set CONSUL to its path")
 
 
 def find_or_build(variable: str, workspace: Path, flags: str, name: str) -> str:

@@ -194,10 +194,22 @@ def serf(is_smoke: bool) -> list[Job]:
     ]
 
 
+def consul(is_smoke: bool) -> list[Job]:
+    os.environ["CHITCHAT_AGENT"] = programs.agent()
+    os.environ["CONSUL"] = programs.consul()
+
+    # Both clusters are almost idle once they have started, so they run at the same time.
+    script = Path(__file__).resolve().with_name("discovery.py")
+    return [
+        Job("discovery", subject, str(script), f"{subject} {1 if is_smoke else 6}", gap=10)
+        for subject in ("consul", "chitchat")
+    ]
+
+
 ALL: dict[str, Callable[[bool], list[Job]]] = {
-    section.__name__: section for section in (writes, megabyte, sizes, hundred, peers, serf)
+    section.__name__: section for section in (writes, megabyte, sizes, hundred, peers, serf, consul)
 }
-DEFAULT = [name for name in ALL if name != "serf"]
+DEFAULT = [name for name in ALL if name not in ("serf", "consul")]
 
 
 def plan(name: str, is_smoke: bool) -> list[Job]:

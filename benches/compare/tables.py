@@ -232,6 +232,27 @@ def serf(data: Data) -> Rows:
     ]
 
 
+def consul(data: Data) -> Rows:
+    def cell(subject: str, event: str) -> str:
+        mean, low, high = (
+            middle(of_case(data, "discovery", subject, f"{event}, {name}"))
+            for name in ("mean", "minimum", "maximum")
+        )
+        return f"{mean} ({low}–{high})"
+
+    def row(label: str, event: str) -> list[str]:
+        return [label, cell("chitchat", event), cell("consul", event)]
+
+    return [
+        ["time until the reader's command starts (ms)", "chitchat", "Consul 1.7.3"],
+        row("a server starts to listen", "start"),
+        row("it is told to stop", "stop"),
+        row("its process crashes", "crash"),
+        row("it hangs", "hang"),
+        row("its host stops responding", "lost host"),
+    ]
+
+
 def ratios(data: Data) -> Rows:
     def row(load: Load, label: str, figure: str) -> list[str]:
         ours, theirs = (of_load(data, load, name, figure) for name in ("fast", "iroh"))
@@ -256,6 +277,7 @@ TABLES: dict[Table, list[str]] = {
     loss: ["sizes", "megabyte"],
     hundred: ["hundred"],
     serf: ["serf"],
+    consul: ["consul"],
     ratios: ["sizes", "megabyte", "hundred"],
 }
 
