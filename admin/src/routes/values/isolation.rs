@@ -68,7 +68,7 @@ impl Outage {
     }
 
     /// Like [`detect`](Self::detect), for a reader that has no list yet. Of the `candidates` for
-    /// it, those that stopped or fell silent long before the last one would have been removed.
+    /// it, those that stopped, or timed out before the last one fell silent, would have been removed.
     pub(super) fn reconstruct<'a>(
         node: &ChitchatHandle,
         candidates: impl Iterator<Item = &'a NodeId>,
@@ -77,13 +77,16 @@ impl Outage {
         for node_id in candidates {
             match Contact::of(node, node_id)? {
                 Contact::Heard => return Ok(None),
-                Contact::Silent(silence) => silent.push((node_id, silence)),
+                Contact::Silent(_) => {
+                    let health = node.node_health(node_id.as_str())?;
+                    silent.extend(health.map(|health| (node_id, health)));
+                }
                 Contact::Stopped | Contact::Unknown => {}
             }
         }
 
-        let shortest = silent.iter().map(|(_, silence)| *silence).fold(f64::INFINITY, f64::min);
-        silent.retain(|(_, silence)| silence - shortest < ISOLATED_AFTER.into());
+        let shortest = silent.iter().map(|(_, health)| health.silence).min().unwrap_or_default();
+        silent.retain(|(_, health)| health.silence - shortest < health.tolerated_silence);
         Outage::detect(node, silent.iter().map(|(node_id, _)| *node_id))
     }
 
