@@ -17,7 +17,7 @@ use chitchat::Error;
 use futures_util::stream;
 use serde_json::json;
 use tokio::sync::watch::{Sender, channel};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::selection::Selection;
 use self::tracker::{List, Tracker};
@@ -27,9 +27,11 @@ use crate::routes::query::Parameters;
 use crate::routes::view::View;
 use crate::routes::watch;
 
-/// Minimum time between two snapshots that a stream examines. It bounds the cost of frequent writes
-/// to other keys, and does not delay a change that follows a quiet time.
-const SNAPSHOT_PAUSE: Duration = Duration::from_millis(10);
+/// The average time between two snapshots that a stream examines is at least this. It bounds the
+/// cost of frequent writes to other keys.
+const SNAPSHOT_SPACING: Duration = Duration::from_millis(50);
+/// How far a stream may run ahead of that rate, so that changes in a calm cluster are not delayed.
+const SNAPSHOT_BURST: Duration = Duration::from_secs(1);
 /// How often per gossip interval a stream checks for silent nodes, which no snapshot shows.
 const REVIEWS_PER_INTERVAL: u32 = 2;
 
@@ -78,6 +80,7 @@ async fn follow(
 
     let review_interval = view.node.gossip_interval() / REVIEWS_PER_INTERVAL;
     let mut review_at = Instant::now() + review_interval;
+    let mut paid_until = Instant::now();
     loop {
         let changed = timeout_at(review_at, snapshots.changed()).await;
         let snapshot = changed.unwrap_or_else(|_| Ok(snapshots.current()))?;
@@ -91,7 +94,11 @@ async fn follow(
         if has_changed {
             lists.send_replace(Arc::new(tracker.list()));
         }
-        sleep(SNAPSHOT_PAUSE).await;
+
+        paid_until = paid_until.max(Instant::now()) + SNAPSHOT_SPACING;
+        if paid_until > Instant::now() + SNAPSHOT_BURST {
+            sleep_until(paid_until - SNAPSHOT_BURST).await;
+        }
     }
 }
 

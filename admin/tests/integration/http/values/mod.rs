@@ -119,7 +119,7 @@ async fn a_flood_of_other_keys_causes_no_list_and_hardly_delays_a_change() {
 
     let set_at = Instant::now();
     node.set("service/web", "here").expect("set");
-    assert!(reader.until("0 1 2").await - set_at <= Duration::from_millis(10));
+    assert!(reader.until("0 1 2").await - set_at <= Duration::from_millis(50));
 }
 
 #[tokio::test(start_paused = true)]
