@@ -9,13 +9,13 @@ use crate::agent::Agent;
 use crate::process::{Running, chitchat};
 
 const COUNT_KEYS: [&str; 3] = ["--exec", "awk", "/key_set/ { n++ } END { if (n) print n }"];
-const HEAD: &str = "HTTP/1.1 200 OK\r\n\r";
+pub(crate) const HEAD: &str = "HTTP/1.1 200 OK\r\n\r";
 const SNAPSHOT: &str = "HTTP/1.1 200 OK\r\n\r\n{\"type\":\"snapshot_end\"}";
 const KEY: &str = r#"{"type":"key_set","node_id":"a","key":"k","value":"v","version":1}"#;
 const END: &str = r#"{"type":"batch_end"}"#;
 
 /// Sends these lines, with long pauses, on one connection per response. Returns its URL.
-fn slow_server(responses: &'static [&[&str]]) -> String {
+pub(crate) fn slow_server(responses: &'static [&[&str]]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     thread::spawn(move || {

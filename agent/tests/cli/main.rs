@@ -61,6 +61,7 @@ mod terminal;
 mod unit;
 mod unsigned;
 mod value_limit;
+mod values;
 
 /// A temporary folder with room for sockets, whose paths have at most 103 bytes. `TMPDIR` may be
 /// longer.
