@@ -7,6 +7,10 @@ use axum::http::HeaderMap;
 /// The client has no use for values of more bytes, so descriptions of nodes may omit them.
 pub const MAX_VALUE_LEN: &str = "chitchat-max-value-len";
 
+/// The client has no use for keys of more bytes, so descriptions of nodes may end before the first.
+/// With the length of the prefix, this selects a single key.
+pub const MAX_KEY_LEN: &str = "chitchat-max-key-len";
+
 /// The random number of a client that renews or deletes a key. The key stays while another
 /// holder has a lease.
 pub const HOLDER: &str = "chitchat-holder";

@@ -42,7 +42,7 @@ pub use serving::{serve, serve_on_own_thread};
 pub mod __internal {
     pub use crate::access::protect;
     pub use crate::duration::{format_duration, parse_duration};
-    pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_VALUE_LEN};
+    pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_KEY_LEN, MAX_VALUE_LEN};
 
     /// Lets `apply` write configured keys to the node, in place of what clients have stored. Blocks
     /// until the store has tried to remove that.

@@ -106,7 +106,8 @@ struct Keys {
 impl Keys {
     fn part_from(&mut self, start: &str) -> Part {
         let mut part = Vec::new();
-        for (key, entry) in self.state.iter_prefix_from(&self.filter.prefix, start) {
+        let entries = self.state.iter_prefix_from(&self.filter.prefix, start);
+        for (key, entry) in entries.take_while(|(key, _)| key.len() <= self.filter.max_key_len) {
             if part.len() >= PART_LEN {
                 self.next = Some(key.to_owned());
                 break;

@@ -13,7 +13,7 @@ use serde::de::{self, value::StrDeserializer};
 use crate::access::Access;
 use crate::api::Status;
 use crate::error_response::ErrorResponse;
-use crate::headers::{MAX_VALUE_LEN, number};
+use crate::headers::{MAX_KEY_LEN, MAX_VALUE_LEN, number};
 use crate::routes::view::View;
 
 /// Maximum number of conditions with `!=`, each of which is checked for every node.
@@ -87,6 +87,7 @@ pub(crate) fn take_prefix(
 #[derive(Clone, Debug)]
 pub(crate) struct KeyFilter {
     pub(crate) prefix: Arc<str>,
+    pub(crate) max_key_len: usize,
     pub(crate) max_value_len: usize,
 }
 
@@ -97,7 +98,8 @@ impl KeyFilter {
         view: &View,
     ) -> Result<Self, ErrorResponse> {
         let prefix = take_prefix(parameters, view)?;
-        Ok(Self { prefix, max_value_len: number(headers, MAX_VALUE_LEN).unwrap_or(usize::MAX) })
+        let limit = |name| number(headers, name).unwrap_or(usize::MAX);
+        Ok(Self { prefix, max_key_len: limit(MAX_KEY_LEN), max_value_len: limit(MAX_VALUE_LEN) })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
-use chitchat_admin::__internal::format_duration;
+use chitchat_admin::__internal::{MAX_KEY_LEN, format_duration};
 use chitchat_admin::api::{
     KeyChanges, KeysChanged, MAX_BODY_LEN, Node, NodeCondition, ProblemKind, Status, WriteResult,
 };
@@ -98,7 +98,7 @@ pub(crate) async fn get(args: &GetArgs) -> Result<(), Failure> {
         [key, ..] => ("/v1/self".to_owned(), key, View::Complete),
         [] => return Err(Failure::usage("the key is missing; pass it as an argument")),
     };
-    let client = Client::new(&args.target);
+    let client = Client::new(&args.target).with_header(MAX_KEY_LEN, key.len() as u64);
     let node: Node = client.get_members(&format!("{path}?prefix={}", encoded(key)), view).await?;
     let Some(value) = node.keys.get(key) else {
         let node = &node.node_id;

@@ -1,9 +1,10 @@
 //! Routes that return members.
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use chitchat::transport::memory::MemoryNetwork;
+use chitchat_admin::__internal::MAX_KEY_LEN;
 use chitchat_admin::api::{Node, Nodes, Status};
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::wait::soon;
@@ -129,5 +130,20 @@ async fn a_state_of_many_parts_has_the_same_json_as_its_type() {
         assert!(listed.eq(all.filter(|(key, _)| key.starts_with(prefix))), "{prefix}");
         let all: Nodes = get(&app, &format!("/v1/nodes?prefix={prefix}")).await;
         assert_eq!(all.nodes[0].keys, own.keys);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_can_ask_for_one_key_without_those_that_begin_with_it() {
+    let [a, _b] = cluster().await;
+    a.set_many([("role/1", "x"), ("roles", "y")]).expect("set");
+    let app = router_with(a, Access::full());
+
+    for (key, expected) in [("role", &["role"][..]), ("rol", &[])] {
+        let request = Request::get(format!("/v1/self?prefix={key}")).header(MAX_KEY_LEN, key.len());
+        let response = app.clone().oneshot(request.body(Body::empty()).expect("a request")).await;
+        let body = to_bytes(response.expect("a response").into_body(), usize::MAX).await;
+        let node: Node = serde_json::from_slice(&body.expect("a body")).expect("a node");
+        assert_eq!(Vec::from_iter(node.keys.keys()), expected);
     }
 }
