@@ -1,5 +1,6 @@
 //! Serves HTTP over TCP or Unix sockets, with limits.
 
+mod attended;
 mod connections;
 
 use std::any::Any;
@@ -28,6 +29,7 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutWriter;
 
+use self::attended::Attended;
 use self::connections::Connections;
 use crate::access::OnUnixSocket;
 
@@ -60,7 +62,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 ///   have sent are answered with status 503.
 ///
 /// A complete request is handled even if its client closes its sending side, as netcat does, or
-/// disconnects. A stream only ends when a write to its client fails, so send something regularly.
+/// disconnects. On a Unix socket, it is dropped if the client has disconnected before it is read.
+/// A stream only ends when a write to its client fails, so send something regularly.
 ///
 /// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
 ///
@@ -100,7 +103,7 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
         }
         let is_unix = is_unix_stream(&io);
 
-        let mut io = TimeoutWriter::new(io);
+        let mut io = TimeoutWriter::new(Attended { io, is_unix });
         io.set_timeout(Some(WRITE_TIMEOUT));
         let io = TokioIo::new(Box::pin(io));
 

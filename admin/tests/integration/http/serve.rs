@@ -169,6 +169,39 @@ async fn a_response_on_a_broken_connection_raises_no_sigpipe() {
     assert!(signals.read_signal().expect("it can be read").is_none());
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn an_unread_write_is_dropped_if_its_client_has_gone_but_not_if_it_has_stopped_sending() {
+    use tokio::net::{UnixListener, UnixStream};
+
+    let directory = tempfile::tempdir_in("/tmp").expect("a directory");
+    let path = directory.path().join("socket");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    let send = async |key: &str| {
+        let mut stream = UnixStream::connect(&path).await.expect("connected");
+        let request = format!("PUT /{key} HTTP/1.1\r\ncontent-length: 1\r\n\r\nx");
+        stream.write_all(request.as_bytes()).await.expect("the request is taken");
+        stream
+    };
+
+    // The server is stalled, and the first client gives up.
+    drop(send("abandoned").await);
+    let mut waiting = send("awaited").await;
+    waiting.shutdown().await.expect("closed");
+
+    let (record, mut handled) = mpsc::unbounded_channel();
+    let handle = move |uri: Uri| {
+        record.send(uri.to_string()).expect("the test runs");
+        async { "done" }
+    };
+    tokio::spawn(serve(listener, Router::new().fallback(handle), pending()));
+    read_until(&mut waiting, "done").await;
+    read_until(&mut send("last").await, "done").await;
+
+    let handled: Vec<String> = std::iter::from_fn(|| handled.try_recv().ok()).collect();
+    assert_eq!(handled, ["/awaited", "/last"]);
+}
+
 #[tokio::test]
 async fn a_client_that_closes_its_sending_side_gets_its_response() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
