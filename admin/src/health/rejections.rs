@@ -77,15 +77,22 @@ impl Rejections {
         match notice {
             OperatorNotice::Transport(Report::IdentityRejected {
                 addr, expected: None, ..
-            }) => {
-                !self.node.seed_addrs().contains(addr) && !has_untrusted_member_at(&self.node, addr)
-            }
+            }) => !self.is_sought(addr),
             OperatorNotice::Transport(
                 Report::RejectedByPeer { addr, node_id: None, .. }
                 | Report::Unreachable { addr, node_id: None, .. },
             ) => !self.node.seed_addrs().contains(addr),
             _ => false,
         }
+    }
+
+    /// Whether a seed has this address, or a member that was removed as untrusted.
+    fn is_sought(&self, addr: &SocketAddr) -> bool {
+        self.node.seed_addrs().contains(addr) || has_untrusted_member_at(&self.node, addr)
+    }
+
+    fn is_former_seed(&self, peer: &Peer) -> bool {
+        matches!(peer, Peer::At(addr) if !self.is_sought(addr))
     }
 
     fn record(&self, notice: OperatorNotice) {
@@ -132,7 +139,8 @@ impl Rejections {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|(_, peer), (at, _)| {
             let age = at.elapsed();
-            age < LIFETIME && !peer.as_ref().is_some_and(|peer| self.was_heard_within(peer, age))
+            let is_over = |peer| self.was_heard_within(peer, age) || self.is_former_seed(peer);
+            age < LIFETIME && !peer.as_ref().is_some_and(is_over)
         });
 
         let mut recent: Vec<_> = last.iter().collect();

@@ -106,6 +106,22 @@ fn another_cluster_is_reported_at_a_configured_seed_but_not_at_a_stored_peer() {
     }
 }
 
+#[test]
+fn a_rejection_is_over_once_its_address_is_no_longer_a_seed() {
+    in_virtual_time(async {
+        let [own, seed] = [reserved_addr(), reserved_addr()];
+        let _other = start("blue", "b", new_secret(), seed, &[]).await;
+        let node = start("blue", "a", new_secret(), own, &[seed]).await;
+        let app = router(node.clone());
+        reported_rejections(&node).await;
+        assert!(is_rejected(&app).await);
+
+        node.set_seeds([own]).expect("it runs");
+
+        assert!(!is_rejected(&app).await);
+    });
+}
+
 /// Otherwise a rollout would continue past a first node that has the wrong secret.
 #[tokio::test(start_paused = true)]
 async fn a_first_node_does_not_stop_waiting_for_a_stored_peer_that_it_rejects() {
