@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::agent::{Agent, command};
 use crate::config::setting;
+use crate::durability::has_strace;
 use crate::process::{Ended, Running, chitchat, run};
 use crate::state::{files, has_peer};
 
@@ -276,6 +277,27 @@ fn root_creates_nothing_in_the_home_of_another_user() {
     assert_refused(start(home.path(), &[]).run(&["set", "zone", "a"]), "another user");
 
     assert_eq!(paths(home.path()), [] as [PathBuf; 0]);
+}
+
+/// The agent is told another user id, so even its own files seem to be those of another user. A
+/// restart would reject them.
+#[test]
+fn on_a_share_that_shows_one_owner_the_first_write_fails() {
+    if !has_strace() {
+        return;
+    }
+    let [home, folder] = [(); 2].map(|()| crate::short_folder());
+    fs::create_dir_all(home.path().join(".local/state/chitchat")).expect("created");
+    let inner = command(folder.path(), "a");
+    let mut strace = Command::new("strace");
+    strace.args(["-Df", "-o/dev/null", "--seccomp-bpf", "-etrace=/^geteuid"]);
+    strace.arg("-einject=/^geteuid:retval=54321").env_remove("XDG_STATE_HOME");
+    strace.arg(inner.get_program()).args(inner.get_args()).arg("--transport=udp");
+    let agent = Agent::start_command(strace.env("HOME", home.path()), folder);
+
+    assert_refused(agent.run(&["set", "zone", "a"]), "it belongs to another user");
+
+    assert_eq!(paths(&only_directory(home.path())), [] as [PathBuf; 0]);
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::state_faults::start_through;
 use crate::stored::{CONFIGURED, copy_of};
 
 /// Reports the test as skipped if strace is unavailable.
-fn has_strace() -> bool {
+pub(crate) fn has_strace() -> bool {
     let probe = output(Command::new("strace").args(["-o/dev/null", "true"]));
     let works = probe.is_ok_and(|probe| probe.status.success());
     if !works {

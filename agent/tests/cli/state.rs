@@ -34,10 +34,16 @@ pub(crate) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Whether a running agent has stored a peer with this text in its addresses. `None` if its database
 /// cannot be read yet.
 pub(crate) fn has_peer(state: &Path, text: &str) -> Option<bool> {
+    has_row(state, "peer", text)
+}
+
+/// Like [`has_peer`], for the value of any kind of row.
+pub(crate) fn has_row(state: &Path, kind: &str, text: &str) -> Option<bool> {
     let uri = format!("file:{}/state.db?readonly_shm=1", state.display());
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
-    let query = "SELECT count(*) > 0 FROM entries WHERE kind = 'peer' AND instr(value, ?1)";
-    Connection::open_with_flags(uri, flags).ok()?.query_row(query, [text], |row| row.get(0)).ok()
+    let query = "SELECT count(*) > 0 FROM entries WHERE kind = ?1 AND instr(value, ?2)";
+    let connection = Connection::open_with_flags(uri, flags).ok()?;
+    connection.query_row(query, [kind, text], |row| row.get(0)).ok()
 }
 
 pub(crate) fn write_format_1(file: &Path, data: &Value) {

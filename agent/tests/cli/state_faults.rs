@@ -14,7 +14,7 @@ use crate::condition::doctor;
 use crate::config::Folder;
 use crate::doctor::assert_found;
 use crate::process::{chitchat, run, without_privileges};
-use crate::state::{has_peer, start, stop};
+use crate::state::{has_peer, has_row, start, stop};
 
 fn paths(folder: &Path) -> impl Iterator<Item = std::path::PathBuf> {
     folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path())
@@ -146,6 +146,25 @@ fn a_reload_on_a_full_disk_replaces_several_stored_keys() {
     drop(agent);
     let restored = start(state.path(), &[&flag]).keys_of("a");
     assert_eq!(restored, json!({"zone": "b", "tier": "b", "kept": "a"}));
+}
+
+#[test]
+fn a_stored_key_that_a_reload_has_replaced_is_removed_once_the_disk_works() {
+    let (config, folder) = (Folder::with(""), crate::short_folder());
+    let [state, moved] = ["state", "moved"].map(|name| folder.path().join(name));
+    let mut agent = start(&state, &[&format!("--config={}", config.file().display())]);
+    agent.run(&["set", "zone=replaced", "tier=kept"]).success();
+    fs::rename(&state, &moved).expect("moved");
+    fs::write(config.file(), "keys.zone = 'configured'").expect("written");
+    agent.process.signal("HUP");
+    agent.process.log_line("configuration reloaded");
+    assert_eq!(has_row(&moved, "key", "replaced"), Some(true));
+
+    fs::rename(&moved, &state).expect("moved");
+
+    block_until("the row is removed", || has_row(&state, "key", "replaced") == Some(false));
+    drop(agent);
+    assert_eq!(start(&state, &[]).keys_of("a"), json!({"tier": "kept"}));
 }
 
 #[test]
