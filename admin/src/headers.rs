@@ -33,14 +33,12 @@ pub enum Intent {
     Confirm = 2,
     /// Like `Renew`, after the holder was displaced, so even an older change takes precedence.
     Reclaim = 3,
-    /// Only to find out whether the node would accept it.
-    Validate = 4,
 }
 
 impl Intent {
     pub(crate) fn of(headers: &HeaderMap) -> Intent {
         let given: Option<u64> = number(headers, INTENT);
-        let others = [Intent::Renew, Intent::Confirm, Intent::Reclaim, Intent::Validate];
+        let others = [Intent::Renew, Intent::Confirm, Intent::Reclaim];
         others.into_iter().find(|it| Some(*it as u64) == given).unwrap_or(Intent::Acquire)
     }
 }

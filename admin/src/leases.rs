@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode};
-use chitchat::__internal::check_entry;
 use chitchat::{ChitchatHandle, Error, VersionedValue};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -66,7 +65,7 @@ pub(crate) struct Outcome {
 
 /// Why a holder's request has no effect on the key, or on its stored value.
 pub(crate) enum NoEffect {
-    /// The holder has only validated its value, or has no lease to release.
+    /// The holder has no lease to release.
     NotNeeded,
     /// Another client has changed the key.
     Displaced,
@@ -152,11 +151,6 @@ impl Leases {
         value: &str,
         ttl: Duration,
     ) -> Result<Outcome, NoEffect> {
-        if holder.intent == Intent::Validate {
-            check_entry(&self.node, key, value)?;
-            return Err(NoEffect::NotNeeded);
-        }
-
         let now = Instant::now();
         let mut leases = self.unexpired(now);
         let id = (key.to_owned(), holder.number);

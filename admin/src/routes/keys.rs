@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
+use chitchat::__internal::check_entry;
 use chitchat::ChitchatHandle;
 
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
@@ -51,10 +52,14 @@ async fn apply(checkup: &Checkup, change: One) -> Result<Outcome, ErrorResponse>
 }
 
 async fn write_one(checkup: &Checkup, change: One) -> Result<Json<WriteResult>, ErrorResponse> {
-    let Outcome { version, is_held: held } = apply(checkup, change).await?;
+    Ok(describe(checkup, &apply(checkup, change).await?))
+}
+
+fn describe(checkup: &Checkup, outcome: &Outcome) -> Json<WriteResult> {
+    let Outcome { version, is_held: held } = *outcome;
     let LogPosition { generation_id, max_version } = LogPosition::of(&checkup.node);
     let held_back = checkup.held_back();
-    Ok(Json(WriteResult { version, generation_id, max_version, held, held_back }))
+    Json(WriteResult { version, generation_id, max_version, held, held_back })
 }
 
 /// The end of the node's log, which includes all completed writes.
@@ -77,11 +82,18 @@ impl LogPosition {
 pub(crate) async fn set(
     State(checkup): State<Arc<Checkup>>,
     Path(key): Path<String>,
-    parameters: Parameters,
+    mut parameters: Parameters,
     headers: HeaderMap,
     value: String,
 ) -> Result<Json<WriteResult>, ErrorResponse> {
     let holder = Holder::of(&headers);
+    // A holder asks whether the node would accept its value. Unlike a header, a parameter is
+    // rejected by a node that does not know it, which would otherwise set the key.
+    if holder.is_some() && parameters.take_bool("check")? == Some(true) {
+        check_entry(&checkup.node, &key, &value)?;
+        return Ok(describe(&checkup, &Outcome { version: None, is_held: false }));
+    }
+
     write_one(&checkup, One { key, value: Some(value), ttl: ttl(parameters)?, holder }).await
 }
 

@@ -41,7 +41,11 @@ impl HeldKey<'_> {
         let state = State::new(args.check.is_given());
         let mut lease = Lease::new(args)?;
 
-        lease.send(if state.is_listed() { Intent::Acquire } else { Intent::Validate }).await?;
+        if state.is_listed() {
+            lease.send(Intent::Acquire).await?;
+        } else {
+            lease.validate().await?;
+        }
 
         let (state, states) = watch::channel(state);
         let awaits_deletion = lease.awaits_deletion.clone();
@@ -181,8 +185,15 @@ impl Lease {
         }
     }
 
+    /// Fails if the agent would reject the key or its value.
+    async fn validate(&self) -> Result<(), Failure> {
+        let path = format!("{}&check=true", self.set_path);
+        let _: WriteResult = self.client.request(Method::PUT, &path, self.value.clone()).await?;
+        Ok(())
+    }
+
     async fn send(&mut self, intent: Intent) -> Result<(), Failure> {
-        self.awaits_deletion.send_replace(intent != Intent::Validate);
+        self.awaits_deletion.send_replace(true);
 
         let sent_at = Instant::now();
         let held_for = self.held_since.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
@@ -191,7 +202,7 @@ impl Lease {
         let written: WriteResult =
             client.request(Method::PUT, &self.set_path, self.value.clone()).await?;
 
-        if !matches!(intent, Intent::Confirm | Intent::Validate) {
+        if intent != Intent::Confirm {
             self.renewed_at = Some(sent_at);
         }
         self.report_displaced(written.held);
