@@ -137,6 +137,24 @@ fn the_key_follows_a_command_even_across_a_restart_of_the_agent() {
 }
 
 #[test]
+fn a_deletion_that_fails_is_repeated() {
+    let agent = Agent::start("a", &[]);
+    let folder = crate::short_folder();
+    let (file, moved) = (folder.path().join("healthy"), agent.socket().with_extension("moved"));
+    fs::write(&file, "").expect("written");
+    let mut hold =
+        start(hold(&agent, &["--check-command", r#"test -e "$FILE""#]).env("FILE", &file));
+    until_held(&agent, "a", true);
+
+    fs::rename(agent.socket(), &moved).expect("the agent is unreachable");
+    fs::remove_file(&file).expect("removed");
+    hold.log_line("cannot delete the key");
+    fs::rename(&moved, agent.socket()).expect("the agent is reachable");
+
+    until_held(&agent, "a", false);
+}
+
+#[test]
 fn a_check_leaves_no_process_behind() {
     let agent = Agent::start("a", &[]);
     for (end, interval, exits) in

@@ -69,7 +69,7 @@ impl HeldKey<'_> {
     /// Deletes the key, and warns if the agent hangs. Cancel-safe.
     pub(super) async fn release(&self) {
         if !self.delete_within(MAX_CLEAN_UP).await {
-            give_up_deletion(&self.awaits_deletion, self.name);
+            stop_awaiting_deletion(&self.awaits_deletion, self.name);
         }
     }
 
@@ -81,10 +81,11 @@ impl HeldKey<'_> {
     }
 }
 
-fn give_up_deletion(awaits_deletion: &watch::Sender<bool>, key: &str) {
+/// The attempts continue for as long as `hold` runs.
+fn stop_awaiting_deletion(awaits_deletion: &watch::Sender<bool>, key: &str) {
     if awaits_deletion.send_replace(false) {
         output::notice(&format!(
-            "warning: cannot delete the key {key:?}; it will expire after its time to live"
+            "warning: cannot delete the key {key:?}; it may stay until its time to live ends"
         ));
     }
 }
@@ -98,6 +99,8 @@ struct Lease {
     value: String,
     interval: Duration,
     awaits_deletion: watch::Sender<bool>,
+    /// Whether the key was sent, and no deletion has succeeded since.
+    may_be_set: bool,
     /// `None` until the key is set for the first time.
     renewed_at: Option<Instant>,
     /// Whether a newer holder or another client has taken the key.
@@ -118,6 +121,7 @@ impl Lease {
             value: args.value.clone(),
             interval: args.ttl / RENEWALS_PER_TTL,
             awaits_deletion: watch::Sender::new(false),
+            may_be_set: false,
             renewed_at: None,
             is_displaced: false,
             held_back: None,
@@ -129,9 +133,10 @@ impl Lease {
         while states.has_changed().is_ok() {
             if states.borrow_and_update().is_listed() {
                 self.keep(&mut states).await;
-            } else if *self.awaits_deletion.borrow() {
+            } else if self.may_be_set {
                 if self.delete().await.is_err() {
-                    give_up_deletion(&self.awaits_deletion, &self.key);
+                    stop_awaiting_deletion(&self.awaits_deletion, &self.key);
+                    sleep(RETRY_INTERVAL).await;
                 }
             } else {
                 let _ = states.changed().await;
@@ -193,6 +198,7 @@ impl Lease {
     }
 
     async fn send(&mut self, intent: Intent) -> Result<(), Failure> {
+        self.may_be_set = true;
         self.awaits_deletion.send_replace(true);
 
         let sent_at = Instant::now();
@@ -226,9 +232,10 @@ impl Lease {
         self.is_displaced = is_displaced;
     }
 
-    async fn delete(&self) -> Result<(), Failure> {
+    async fn delete(&mut self) -> Result<(), Failure> {
         let _: WriteResult =
             self.client.request(Method::DELETE, &self.delete_path, String::new()).await?;
+        self.may_be_set = false;
         self.awaits_deletion.send_replace(false);
         Ok(())
     }
