@@ -27,18 +27,16 @@ pub const INTENT: &str = "chitchat-intent";
 pub enum Intent {
     /// To set the key for the first time, in place of any value.
     Acquire = 0,
-    /// To set it again, unless another client has changed it since the node has started.
+    /// To set it again, unless another client has changed it.
     Renew = 1,
     /// Like `Renew`, but a key that has this value keeps its version and its deadline.
     Confirm = 2,
-    /// Like `Renew`, after the holder was displaced, so even an older change takes precedence.
-    Reclaim = 3,
 }
 
 impl Intent {
     pub(crate) fn of(headers: &HeaderMap) -> Intent {
         let given: Option<u64> = number(headers, INTENT);
-        let others = [Intent::Renew, Intent::Confirm, Intent::Reclaim];
+        let others = [Intent::Renew, Intent::Confirm];
         others.into_iter().find(|it| Some(*it as u64) == given).unwrap_or(Intent::Acquire)
     }
 }

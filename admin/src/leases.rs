@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::duration::format_duration;
 use crate::error_response::ErrorResponse;
 use crate::headers::{HELD_FOR, HOLDER, Intent, number};
+use crate::key_store::{KeyStore, KeyWrite};
 
 /// A lease is overdue after this share of its time to live. Holders renew after each third, so that
 /// tolerates a late renewal, and still lets another holder take over before the key expires.
@@ -34,6 +35,7 @@ pub(crate) struct Leases {
     leases: Mutex<ByKeyAndHolder>,
     /// The overdue leases whose keys another client has deleted, oldest first. Locked after `leases`.
     revoked: Mutex<VecDeque<(String, u64)>>,
+    store: Option<Arc<dyn KeyStore>>,
     /// The node's later writes are changes, as opposed to its configuration.
     initial_version: u64,
 }
@@ -138,9 +140,9 @@ impl Lease {
 }
 
 impl Leases {
-    pub(crate) fn new(node: ChitchatHandle) -> Leases {
+    pub(crate) fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Leases {
         let initial_version = node.snapshot().self_state().map_or(0, |own| own.max_version());
-        Leases { node, leases: Mutex::default(), revoked: Mutex::default(), initial_version }
+        Leases { node, leases: Mutex::default(), revoked: Mutex::default(), store, initial_version }
     }
 
     /// Sets the key, unless a newer holder has another value, or another client has changed it.
@@ -198,9 +200,11 @@ impl Leases {
         let is_own =
             |entry: &VersionedValue| entry.value() == Some(value) && entry.deadline().is_some();
         let entry = entry.filter(|entry| entry.value().is_some() && !is_own(entry));
-        let is_changed = entry.is_some_and(|entry| {
-            intent == Intent::Reclaim || entry.version() > self.initial_version
-        });
+        // The holder's first write has removed any value that was stored before it.
+        let is_stored =
+            self.store.as_ref().is_some_and(|store| store.is_affected_by(key, KeyWrite::Temporary));
+        let is_changed =
+            entry.is_some_and(|entry| is_stored || entry.version() > self.initial_version);
         let is_from_holder = of_key(leases, key).next().is_some();
 
         intent != Intent::Acquire

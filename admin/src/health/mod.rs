@@ -45,7 +45,7 @@ impl fmt::Debug for Checkup {
 impl Checkup {
     pub(crate) fn new(node: ChitchatHandle, store: Option<Arc<dyn KeyStore>>) -> Checkup {
         let (since, rejections) = (Instant::now(), Rejections::follow(&node));
-        let leases = Arc::new(Leases::new(node.clone()));
+        let leases = Arc::new(Leases::new(node.clone(), store.clone()));
         let writer = Arc::new(Writer::new(node.clone(), Arc::clone(&leases), store.clone()));
         let caught_up = AtomicBool::new(false);
         Checkup { node, leases, writer, store, since, rejections, caught_up }

@@ -225,6 +225,29 @@ fn a_hold_replaces_a_stored_value_for_good() {
 }
 
 #[test]
+fn a_holder_yields_to_a_value_that_was_stored_between_two_restarts() {
+    let folder = crate::short_folder();
+    let socket = folder.path().join("link");
+    let start_behind_link = || {
+        let agent = start(folder.path(), &[]);
+        std::os::unix::fs::symlink(agent.socket(), &socket).expect("a link");
+        agent
+    };
+    let agent = start_behind_link();
+    let mut hold = chitchat(["hold", "web", "held", "--", "sleep", "600"]);
+    let mut hold = Running::start(hold.env("CHITCHAT_ADMIN_SOCKET", &socket));
+    block_until("the key is held", || keys(&agent)["web"] == "held");
+    fs::remove_file(&socket).expect("removed");
+    drop(agent);
+
+    start(folder.path(), &[]).run(&["set", "web", "stored"]).success();
+    let agent = start_behind_link();
+
+    hold.log_line("another client has changed it");
+    assert_eq!(keys(&agent), json!({"web": "stored"}));
+}
+
+#[test]
 fn a_start_that_fails_changes_nothing() {
     let [state, folder] = [(); 2].map(|()| crate::short_folder());
     start(state.path(), &["--key=drain=no"]).run(&["set", "drain", "yes"]).success();

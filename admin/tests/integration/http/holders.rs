@@ -238,7 +238,7 @@ async fn a_holder_that_has_stalled_undoes_no_change() {
         assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK);
         sleep(60 * SECOND).await;
 
-        for intent in [Intent::Confirm, Intent::Renew, Intent::Reclaim] {
+        for intent in [Intent::Confirm, Intent::Renew] {
             assert!(holder.with(intent).renew(&app).await, "{method} {uri}: {intent:?}");
         }
         holder.release(&app).await;
@@ -253,25 +253,25 @@ async fn after_a_restart_a_holder_yields_to_a_change_until_that_is_deleted() {
     let holder = Holder::new(1, "up");
     ask(&app, "PUT", "/v1/keys/web", "down").await;
 
-    for intent in [Intent::Confirm, Intent::Renew, Intent::Reclaim] {
+    for intent in [Intent::Confirm, Intent::Renew] {
         assert!(holder.with(intent).renew(&app).await);
         assert_eq!(node.get("web").as_deref(), Some("down"));
     }
 
     ask(&app, "DELETE", "/v1/keys/web", "").await;
-    assert!(!holder.with(Intent::Reclaim).renew(&app).await);
+    assert!(!holder.with(Intent::Confirm).renew(&app).await);
     assert_eq!(node.get("web").as_deref(), Some("up"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_restart_only_a_displaced_holder_yields_to_an_initial_value() {
-    for (intent, expected) in [(Intent::Confirm, "up"), (Intent::Reclaim, "initial")] {
+async fn after_a_restart_a_holder_replaces_a_configured_value() {
+    for intent in [Intent::Confirm, Intent::Renew] {
         let node = spawn(&MemoryNetwork::new(1), "10.0.0.1", "a", &[]).await;
         node.set("web", "initial").expect("it is set");
         let app = control_router(node.clone());
 
         Holder::new(1, "up").with(intent).renew(&app).await;
 
-        assert_eq!(node.get("web").as_deref(), Some(expected));
+        assert_eq!(node.get("web").as_deref(), Some("up"));
     }
 }

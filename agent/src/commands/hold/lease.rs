@@ -150,8 +150,7 @@ impl Lease {
     /// connections, so many holders would lock out `watch` and other commands.
     async fn keep(&mut self, states: &mut watch::Receiver<State>) {
         let mut is_failing = false;
-        let is_set = *self.awaits_deletion.borrow();
-        let mut pause = if is_set { self.next_request_in() } else { Duration::ZERO };
+        let mut pause = if self.may_be_set { self.next_request_in() } else { Duration::ZERO };
         loop {
             tokio::select! {
                 biased;
@@ -181,8 +180,6 @@ impl Lease {
     fn next_intent(&self) -> Intent {
         if self.renewed_at.is_none() {
             Intent::Acquire
-        } else if self.is_displaced {
-            Intent::Reclaim
         } else if self.renewal_in().is_zero() {
             Intent::Renew
         } else {
