@@ -12,7 +12,9 @@ use rustix::process::Pid;
 pub(crate) fn children() -> Vec<Pid> {
     let Some(current) = Process::current() else { return Vec::new() };
 
-    current.children().filter_map(|child| child.id_seen_by(&current)).collect()
+    let descendants = Processes::descendants(&current);
+    let children = descendants.iter().filter(|process| process.parent == current.id);
+    children.filter_map(|child| child.id_seen_by(&current)).collect()
 }
 
 pub(super) struct Process {
@@ -81,8 +83,23 @@ impl Processes {
         Processes(processes.map(|process| (process.id, process)).collect())
     }
 
-    /// Reads no other process, because a host may have thousands.
     pub(super) fn descendants(of: &Process) -> Processes {
+        // Only kernels with CONFIG_PROC_CHILDREN have this file.
+        if of.directory().join(format!("task/{}/children", of.id)).exists() {
+            Processes::listed_descendants(of)
+        } else {
+            Processes::read().into_descendants(of)
+        }
+    }
+
+    fn into_descendants(mut self, of: &Process) -> Processes {
+        let descends = |process| self.lineage(process).any(|link| link.parent == of.id);
+        let ids: Vec<i32> = self.iter().filter(|it| descends(it)).map(|it| it.id).collect();
+        Processes(ids.iter().filter_map(|id| self.0.remove_entry(id)).collect())
+    }
+
+    /// Reads no other process, because a host may have thousands.
+    fn listed_descendants(of: &Process) -> Processes {
         let mut found = HashMap::new();
         let mut unvisited: Vec<Process> = of.children().collect();
         while let Some(process) = unvisited.pop() {
@@ -116,5 +133,22 @@ impl Processes {
     pub(super) fn lineage<'a>(&'a self, process: &'a Process) -> impl Iterator<Item = &'a Process> {
         // Ids that were reused during the snapshot could form a cycle.
         successors(Some(process), |child| self.0.get(&child.parent)).take(self.0.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descendants_are_found_by_their_parents_alone() {
+        let process = |(id, parent)| Process { id, parent, nested_ids: vec![id] };
+        let all = [(1, 0), (2, 1), (3, 2), (4, 3), (5, 1), (6, 5)].map(process);
+        let all = Processes(all.into_iter().map(|process| (process.id, process)).collect());
+
+        let mut ids: Vec<i32> = all.into_descendants(&process((2, 1))).0.into_keys().collect();
+
+        ids.sort_unstable();
+        assert_eq!(ids, [3, 4]);
     }
 }
