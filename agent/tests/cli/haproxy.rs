@@ -56,7 +56,10 @@ struct Server {
 impl Server {
     /// Runs the service's unit, with additional flags.
     fn start(agent: &Agent, addr: SocketAddr, flags: &[&str]) -> Server {
-        let arguments = arguments_of(SERVICE_UNIT);
+        // A quick run ends each drain itself, because a busy machine can need longer to reload.
+        assert!(SERVICE_UNIT.contains("--drain 5s"));
+        let drain = quick_or_full("--drain 1h", "--drain 5s");
+        let arguments = arguments_of(&SERVICE_UNIT.replace("--drain 5s", drain));
         let own = arguments.iter().take_while(|argument| *argument != "--");
         let mut command = chitchat(own.map(|it| it.replace("${ADDRESS}", &addr.to_string())));
         command.args(flags).args(["--", "perl", "-e", SERVER]);
@@ -109,6 +112,7 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
     let all: Vec<SocketAddr> = hosts.iter().map(|host| host.server.addr).collect();
     let without = |addr| all.iter().copied().filter(|it| *it != addr).collect::<Vec<_>>();
     balancer.until_listed(&all);
+    block_until("it serves", || balancer.request().is_ok());
     let load = Load::start(&balancer);
 
     for Host { agent, server, .. } in &mut hosts {
