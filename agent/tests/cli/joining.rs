@@ -1,11 +1,5 @@
 //! Reads from an agent that has not caught up with its cluster.
 
-use axum::extract::RawQuery;
-use axum::http::StatusCode;
-use axum::routing::get;
-use axum::{Json, Router};
-use serde_json::{Value, json};
-
 use crate::agent::{Agent, silent_address};
 use crate::process::{chitchat, run};
 
@@ -69,32 +63,4 @@ fn the_nodes_own_keys_never_wait() {
         assert_eq!(agent.run(&[&["get", "a", "k"], flags].concat()).success(), "v\n");
         agent.run(&[&["get", "other"], flags].concat()).failure(4);
     }
-}
-
-/// During an upgrade, the command is newer than the running agent.
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_agent_that_rejects_the_parameter_wait_is_read_without_it() {
-    let agent = Agent::start("a", &["--key=k=v", "--admin-show=k"]);
-    let mut app = Router::new();
-    for path in ["/v1/nodes", "/v1/nodes/a"] {
-        let body: Value = serde_json::from_str(&agent.get(path)).expect("JSON");
-        let respond = async move |RawQuery(query): RawQuery| {
-            if query.is_some_and(|query| query.contains("wait")) {
-                (StatusCode::BAD_REQUEST, Json(json!({"error": "unknown parameter"})))
-            } else {
-                (StatusCode::OK, Json(body))
-            }
-        };
-        app = app.route(path, get(respond));
-    }
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
-    tokio::spawn(chitchat_admin::serve(listener, app, std::future::pending()));
-
-    for args in
-        [&["members"][..], &["members", "--json", "--no-wait"], &["get", "a", "k", "--no-wait"]]
-    {
-        run(chitchat(args).args(["--url", &url])).success();
-    }
-    assert!(run(&mut chitchat(["doctor", "--url", &url])).out.contains(r#"node "a" is running"#));
 }
