@@ -258,7 +258,9 @@ pub mod auto {
 /// For the other crates of this workspace. Not part of the API.
 #[doc(hidden)]
 pub mod __internal {
-    pub use chitchat_protocol::__internal::{ListedWrite, value_limit_warning};
+    pub use chitchat_protocol::__internal::{
+        ListedWrite, last_value, last_values, value_limit_warning,
+    };
 
     pub use crate::driver::address_checks::address_warnings;
     pub use crate::handle::deferred::{set_deferred_writer, write_deferred};

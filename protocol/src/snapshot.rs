@@ -12,9 +12,11 @@ use crate::log::{
     Bin, ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue, is_hidden,
 };
 
+mod last_values;
 mod persistent_map;
 mod serde_form;
 
+pub use last_values::{last_value, last_values};
 pub use persistent_map::PersistentMap;
 use serde_form::{UncheckedNode, UncheckedSnapshot, key_values, node_states};
 
@@ -208,25 +210,6 @@ impl NodeState {
         NodeState::readable(&self.entries, start.max(prefix))
             .take_while(move |(key, _)| prefix.is_empty() || key.starts_with(prefix))
             .filter(move |(key, _)| !is_hidden(key, prefix))
-    }
-
-    /// Like [`get`](Self::get), but also returns an expired value until its owner's deletion arrives.
-    #[doc(hidden)]
-    pub fn __last_value(&self, key: &str) -> Option<&Arc<str>> {
-        self.entries.get(key).filter(|_| !Self::is_reserved(key))?.stored()
-    }
-
-    /// Like [`iter_prefix`](Self::iter_prefix), but with the last value of each key, as above.
-    #[doc(hidden)]
-    pub fn __last_values<'a>(
-        &'a self,
-        prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a str, &'a Arc<str>)> {
-        let entries = self.entries.iter_from(prefix).map(|(key, entry)| (key.as_str(), entry));
-        entries
-            .take_while(move |(key, _)| key.starts_with(prefix))
-            .filter(move |(key, _)| !Self::is_reserved(key) && !is_hidden(key, prefix))
-            .filter_map(|(key, entry)| Some((key, entry.stored()?)))
     }
 
     /// Iterates over the entries from `start` on that are not deleted, expired or reserved.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use chitchat::__internal::last_value;
 use chitchat::NodeState;
 use serde::Deserialize;
 use serde::de::{self, value::StrDeserializer};
@@ -164,7 +165,7 @@ impl NodeFilter {
 
     /// Whether a node meets the conditions, or only fails them because a key has expired.
     pub(crate) fn admits_despite_expiry(&self, state: &NodeState) -> bool {
-        let had = |key: &str, value: &str| state.__last_value(key).is_some_and(|it| **it == *value);
+        let had = |key: &str, value: &str| last_value(state, key).is_some_and(|it| **it == *value);
         self.key_values.iter().all(|(key, value)| had(key, value)) && !self.excludes(state)
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 use std::sync::Arc;
 
+use chitchat::__internal::{last_value, last_values};
 use chitchat::protocol::diff_prefix;
 use chitchat::{ClusterStateSnapshot, Event, NodeId, NodeState, NodeStatus};
 
@@ -49,10 +50,10 @@ impl Selection {
 
         let shared = |(key, value): (&str, &Arc<str>)| (key.into(), Arc::clone(value));
         if self.access.shows_all() {
-            return state.__last_values(&self.prefix).map(shared).collect();
+            return last_values(state, &self.prefix).map(shared).collect();
         }
         let keys = self.access.named_keys(&self.prefix);
-        keys.filter_map(|key| Some((key, state.__last_value(key)?))).map(shared).collect()
+        keys.filter_map(|key| Some((key, last_value(state, key)?))).map(shared).collect()
     }
 
     /// The nodes whose current entries may differ between two snapshots.
