@@ -46,7 +46,7 @@ impl Contact {
 /// A time in which the entries of silent nodes are kept.
 pub(super) struct Outage {
     /// The nodes that fell silent.
-    nodes: BTreeSet<NodeId>,
+    pub(super) nodes: BTreeSet<NodeId>,
     pub(super) is_isolation: bool,
     /// When the first node was heard again.
     heard_at: Option<Instant>,

@@ -1,7 +1,7 @@
 //! `GET /v1/values`: the keys of the live nodes as one list, once or whenever it changes.
 //!
 //! Each stream has a task that keeps its list up to date, however slowly the client reads. A single
-//! read is the first list of a stream.
+//! read has no kept entries.
 
 mod isolation;
 mod selection;
@@ -76,6 +76,7 @@ async fn follow(
 
     let mut snapshots = view.node.watcher();
     let mut tracker = Tracker::new(view, selection, snapshots.current())?;
+    tracker.recall()?;
     lists.send_replace(Arc::new(tracker.list()));
 
     let review_interval = view.node.gossip_interval() / REVIEWS_PER_INTERVAL;

@@ -64,6 +64,19 @@ impl<'a> Tracker<'a> {
         Ok(tracker)
     }
 
+    /// Adds the entries that an older tracker would be keeping, if this one begins in an outage.
+    pub(super) fn recall(&mut self) -> Result<(), Error> {
+        let silent = self.outage.as_ref().map(|outage| outage.nodes.clone()).unwrap_or_default();
+        for node_id in silent {
+            let Some(state) = self.snapshot.node(&node_id) else { continue };
+            let entries = self.selection.last_known(state);
+            self.nodes
+                .insert(node_id.clone(), Listed { incarnation: state.incarnation(), entries });
+            self.update_node(&node_id)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn list(&self) -> List {
         let entries = self.nodes.iter().flat_map(|(node_id, listed)| {
             let entries = listed.entries.iter();

@@ -33,15 +33,27 @@ async fn entries_stay_although_their_node_is_dead_or_their_condition_has_expired
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_reader_gets_what_the_node_sees_and_is_told_that_it_is_stale() {
+async fn a_single_read_gets_what_the_node_sees_and_a_new_stream_the_last_list() {
     let (cluster, _) = isolated(Some(T * 6), "").await;
     assert_eq!(summary(&get(&cluster.app(0), "/v1/values?prefix=service/").await), "stale");
 
     let reader = cluster.reader(0, "").await;
     sleep(MINUTE).await;
-    assert_eq!(reader.history(), ["stale"]);
     cluster.network.heal();
     reader.until("1 2 3").await;
+    assert_eq!(reader.history(), ["1 2 3 stale", "1 2 3"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_stream_omits_what_was_gone_before_the_isolation() {
+    let cluster = Cluster::start(1, 1, 4, None).await;
+    cluster.nodes[1].abort().await;
+    cluster.nodes[2].delete("service/web").expect("deleted");
+    sleep(RECOVERY).await;
+    cluster.cut_off(0..1);
+    sleep(RECOVERY).await;
+
+    assert_eq!(cluster.reader(0, "").await.history(), ["3 4 stale"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -97,3 +97,22 @@ fn lost_servers_are_removed_as_quickly_as_by_the_library() {
         assert!(reader.lists().iter().all(|(_, list)| !list.stale), "{:?}", reader.history());
     });
 }
+
+#[test]
+fn a_stream_that_begins_in_isolation_lacks_no_server() {
+    for_each_seed(async |seed, mut dice| {
+        let cluster = Cluster::start(seed, 1, dice.pick(2..5), dice.ttl()).await;
+        let servers = names(cluster.servers.clone());
+        cluster.cut_off(0..1);
+        sleep(dice.intervals(1..30)).await;
+
+        let reader = cluster.reader(0, "").await;
+        sleep(dice.intervals(0..12)).await;
+        cluster.network.heal();
+        sleep(T * 6).await;
+        reader.until(&servers).await;
+
+        let history = reader.history();
+        assert!(history.iter().all(|list| list.contains(&servers)), "{history:?}");
+    });
+}
