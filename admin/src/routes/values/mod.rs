@@ -27,8 +27,8 @@ use crate::routes::query::Parameters;
 use crate::routes::view::View;
 use crate::routes::watch;
 
-/// The average time between two snapshots that a stream examines is at least this. It bounds the
-/// cost of frequent writes to other keys.
+/// The average time between two new snapshots that a stream examines is at least this. It bounds
+/// the cost of frequent writes to other keys.
 const SNAPSHOT_SPACING: Duration = Duration::from_millis(50);
 /// How far a stream may run ahead of that rate, so that changes in a calm cluster are not delayed.
 const SNAPSHOT_BURST: Duration = Duration::from_secs(1);
@@ -84,6 +84,7 @@ async fn follow(
     let mut paid_until = Instant::now();
     loop {
         let changed = timeout_at(review_at, snapshots.changed()).await;
+        let cost = if changed.is_ok() { SNAPSHOT_SPACING } else { Duration::ZERO };
         let snapshot = changed.unwrap_or_else(|_| Ok(snapshots.current()))?;
 
         let has_changed = if Instant::now() < review_at {
@@ -96,7 +97,7 @@ async fn follow(
             lists.send_replace(Arc::new(tracker.list()));
         }
 
-        paid_until = paid_until.max(Instant::now()) + SNAPSHOT_SPACING;
+        paid_until = paid_until.max(Instant::now()) + cost;
         if paid_until > Instant::now() + SNAPSHOT_BURST {
             sleep_until(paid_until - SNAPSHOT_BURST).await;
         }

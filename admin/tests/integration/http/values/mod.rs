@@ -7,6 +7,7 @@ mod properties;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use chitchat::ChitchatConfig;
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat_admin::api::Values;
 use chitchat_admin::{Access, router_with};
@@ -14,7 +15,7 @@ use chitchat_test_support::size::quick_or_full;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use self::harness::{Cluster, Reader, T};
+use self::harness::{Cluster, Reader, T, addr};
 use crate::http::common::{cluster, error, get, spawn};
 
 fn entries(list: &Values) -> Vec<String> {
@@ -120,6 +121,19 @@ async fn a_flood_of_other_keys_causes_no_list_and_hardly_delays_a_change() {
     let set_at = Instant::now();
     node.set("service/web", "here").expect("set");
     assert!(reader.until("0 1 2").await - set_at <= Duration::from_millis(50));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_gossip_interval_does_not_delay_changes() {
+    let config = ChitchatConfig::builder("test", "0").listen([addr(0)]).tokio_clock();
+    let config = config.gossip_interval(Duration::from_millis(50)).build().expect("valid");
+    let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.expect("it starts");
+    let reader = Reader::open(&router_with(node.clone(), Access::full()), "").await;
+    sleep(Duration::from_millis(5_010)).await;
+
+    let set_at = Instant::now();
+    node.set("service/web", "here").expect("set");
+    assert_eq!(reader.until("0").await, set_at);
 }
 
 #[tokio::test(start_paused = true)]
