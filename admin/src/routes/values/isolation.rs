@@ -4,7 +4,7 @@
 //! detected before their keys expire, when it may still be a few late heartbeats. So an outage only
 //! counts as *isolation* once it has lasted longer, and is otherwise followed by a short recovery.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chitchat::{ChitchatHandle, Error, NodeId};
@@ -50,6 +50,9 @@ pub(super) struct Outage {
     pub(super) is_isolation: bool,
     /// When the first node was heard again.
     heard_at: Option<Instant>,
+    /// The nodes that stayed silent during an earlier recovery, and when that began. In a large
+    /// cluster, late heartbeats keep interrupting the recovery, and must not keep these forever.
+    absent: BTreeMap<NodeId, Instant>,
 }
 
 impl Outage {
@@ -64,7 +67,8 @@ impl Outage {
         };
 
         let is_isolation = silence > ISOLATED_AFTER.into();
-        Ok(Some(Outage { nodes: others.cloned().collect(), is_isolation, heard_at: None }))
+        let nodes = others.cloned().collect();
+        Ok(Some(Outage { nodes, is_isolation, heard_at: None, absent: BTreeMap::new() }))
     }
 
     /// Like [`detect`](Self::detect), for a reader that has no list yet. Of the `candidates` for
@@ -97,10 +101,15 @@ impl Outage {
         others: impl Iterator<Item = &'a NodeId> + Clone,
     ) -> Result<Option<Outage>, Error> {
         self.nodes.extend(others.clone().cloned());
+        self.absent.retain(|id, _| matches!(Contact::of(node, id), Ok(Contact::Silent(_))));
 
         let Some(heard_at) = self.heard_at else {
             match shared_silence(node, self.nodes.iter())? {
-                Some(silence) => self.is_isolation |= silence > ISOLATED_AFTER.into(),
+                Some(silence) if silence > ISOLATED_AFTER.into() => {
+                    self.is_isolation = true;
+                    self.absent.clear();
+                }
+                Some(_) => {}
                 None => self.heard_at = Some(Instant::now()),
             }
             return Ok(Some(self));
@@ -110,14 +119,29 @@ impl Outage {
         let since_heard = heard_at.elapsed().div_duration_f64(node.gossip_interval());
         let has_returned = |silence: f64| silence < since_heard + f64::from(SILENT_AFTER + 1);
         if shared_silence(node, others.clone())?.is_some_and(has_returned)
-            && let Some(next) = Outage::detect(node, others)?
+            && let Some(next) = Outage::detect(node, others.clone())?
         {
-            return Ok(Some(Outage { is_isolation: self.is_isolation, ..next }));
+            for node_id in others {
+                if matches!(Contact::of(node, node_id)?, Contact::Silent(it) if !has_returned(it)) {
+                    self.absent.entry(node_id.clone()).or_insert(heard_at);
+                }
+            }
+            return Ok(Some(Outage { nodes: next.nodes, heard_at: None, ..self }));
         }
 
+        Ok((heard_at.elapsed() < self.recovery(node)).then_some(self))
+    }
+
+    /// Whether a silent node may still return with the others.
+    pub(super) fn waits_for(&self, node: &ChitchatHandle, node_id: &NodeId) -> bool {
+        let is_overdue = |since: &Instant| since.elapsed() >= self.recovery(node);
+        self.heard_at.is_none() || !self.absent.get(node_id).is_some_and(is_overdue)
+    }
+
+    /// How long the other nodes have to return, once the first is heard.
+    fn recovery(&self, node: &ChitchatHandle) -> Duration {
         let short_recovery = node.gossip_interval().saturating_mul(SILENT_AFTER);
-        let recovery = if self.is_isolation { MAX_RECOVERY } else { short_recovery };
-        Ok((heard_at.elapsed() < recovery).then_some(self))
+        if self.is_isolation { MAX_RECOVERY } else { short_recovery }
     }
 
     /// Whether all of these other nodes can be heard again.

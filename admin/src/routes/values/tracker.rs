@@ -167,10 +167,13 @@ impl<'a> Tracker<'a> {
 
     /// Whether a node's entries stay, although they have expired or it is dead.
     fn keeps(&self, state: &NodeState, kept_since: Instant) -> Result<bool, Error> {
-        Ok(match Contact::of(&self.view.node, &state.id().node_id)? {
+        let (node, node_id) = (&self.view.node, &state.id().node_id);
+        Ok(match Contact::of(node, node_id)? {
             Contact::Stopped | Contact::Unknown => false,
-            _ if self.outage.is_some() => true,
-            Contact::Silent(_) => false,
+            Contact::Silent(_) => {
+                self.outage.as_ref().is_some_and(|it| it.waits_for(node, node_id))
+            }
+            Contact::Heard if self.outage.is_some() => true,
             // Its renewal or deletion is on its way. After a short outage, heartbeats arrive first.
             Contact::Heard => {
                 state.status() == NodeStatus::Alive && kept_since.elapsed() < MAX_RECOVERY

@@ -139,3 +139,42 @@ async fn an_expired_key_of_a_node_that_is_heard_waits_for_its_renewal() {
     sleep(T * 4).await;
     assert_eq!(reader.history(), ["1"]);
 }
+
+/// Twelve readers and two servers. In a cluster of this size, heartbeats are often late.
+async fn large_cluster() -> (Cluster, Vec<Reader>) {
+    let cluster = Cluster::start(1, 12, 2, None).await;
+    let mut readers = Vec::new();
+    for index in 0..cluster.servers.start {
+        readers.push(cluster.reader(index, "").await);
+    }
+    sleep(T * 6).await;
+    (cluster, readers)
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_heartbeats_of_one_server_do_not_keep_a_lost_one() {
+    let (cluster, readers) = large_cluster().await;
+    let cut_at = Instant::now();
+    cluster.cut_off(12..13);
+
+    for reader in readers {
+        let waited = reader.until("13").await - cut_at;
+        assert!(waited < T * 14, "{waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_heartbeats_do_not_keep_a_server_that_was_lost_during_isolation() {
+    let (cluster, readers) = large_cluster().await;
+    cluster.cut_off(0..6);
+    sleep(RECOVERY).await;
+    cluster.nodes[12].abort().await;
+
+    let healed_at = Instant::now();
+    cluster.network.heal();
+    // The last heartbeat of the lost server may arrive after the heal, and make it seem to return.
+    for reader in &readers[..6] {
+        let waited = reader.until("13").await - healed_at;
+        assert!(waited < RECOVERY * 2 + T * 10, "{waited:?}");
+    }
+}
