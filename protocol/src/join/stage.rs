@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::{Inputs, Join};
 use crate::liveness::is_refused;
 use crate::members::{Member, Members};
+use crate::tuning::BOOTSTRAP_WAIT;
 
 /// How far a node has joined its cluster; see [`Node::join_stage`](crate::Node::join_stage).
 ///
@@ -73,8 +74,7 @@ impl Join {
     ///
     /// If not, this node is its own *only seed*.
     pub(crate) fn has_other_seeds(&self, inputs: Inputs<'_>) -> bool {
-        // Other nodes keep waiting for their seeds, because no member would contact them instead.
-        let may_be_last_seed = self.catch_up.is_wait_over() && self.seeds.include_this_node(inputs);
+        let may_be_last_seed = self.catch_up.is_wait_over() && self.would_have_been_found(inputs);
         let is_gone = |addr| self.seeds.is_closed(addr) || self.has_lost_seed(addr, inputs.members);
         let is_given_up = |addr| {
             (may_be_last_seed && is_gone(addr))
@@ -84,6 +84,16 @@ impl Join {
         !self.seeds.are_resolved(inputs)
             || self.seeds.has_open_trial()
             || !self.seeds.others(inputs).all(is_given_up)
+    }
+
+    /// Returns whether the members of a running cluster would have contacted this node by now.
+    ///
+    /// They only look for their seeds, and each tries just one of the missing ones per round.
+    fn would_have_been_found(&self, inputs: Inputs<'_>) -> bool {
+        let others = self.seeds.others(inputs).filter(|addr| !self.seeds.is_stored(addr));
+        let rounds_to_wait = u64::from(BOOTSTRAP_WAIT.0) * others.count() as u64;
+
+        self.seeds.include_this_node(inputs) && inputs.rounds > rounds_to_wait
     }
 
     /// Returns whether the member at a seed address has died or left, and took no state with it that

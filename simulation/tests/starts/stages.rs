@@ -1,7 +1,7 @@
 //! The stage that a driver reads, without any rule of its own (rule P14).
 
 use chitchat_protocol::{JoinStage, SeedFacts};
-use chitchat_simulation::{HostId, Sim, text_of};
+use chitchat_simulation::{HostId, Sim, for_seeds, text_of};
 
 use crate::harness::{MS, SECOND, first};
 
@@ -118,4 +118,27 @@ fn a_seed_is_synced_although_the_other_seed_fails_before_either_has_vouched() {
 
     sim.kill(other);
     sim.expect_within(40, "it is synced", |sim| stage(sim, 0) == JoinStage::Synced);
+}
+
+#[test]
+fn the_first_of_many_seeds_to_return_waits_until_a_few_members_have_tried_it() {
+    const SEEDS: usize = 8;
+
+    for_seeds(200, |seed| {
+        let mut sim = Sim::new(seed);
+        for host in 0..SEEDS + 2 {
+            sim.add_host(Sim::config(&format!("node-{host}")), &Vec::from_iter(0..SEEDS));
+            sim.start(host);
+        }
+        sim.run_rounds(20);
+        (0..SEEDS).for_each(|host| sim.kill_process(host));
+        sim.run_for(60 * SECOND);
+
+        let mut facts = SeedFacts::default();
+        facts.closed = (1..SEEDS).map(Sim::addr_of).collect();
+        sim.start(0);
+        sim.with(0, |node, _| node.set_seed_facts(facts));
+        sim.expect_within(60, "it is synced", |sim| stage(sim, 0) == JoinStage::Synced);
+        assert_eq!(sim.host(0).live(), 3);
+    });
 }

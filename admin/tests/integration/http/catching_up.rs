@@ -72,10 +72,11 @@ async fn first_of_three_seeds(network: &MemoryNetwork) -> Router {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seed_lists_itself_after_six_intervals_if_the_ports_of_all_others_are_closed() {
+async fn a_seed_lists_itself_after_six_intervals_for_each_other_one_if_all_their_ports_are_closed()
+{
     let app = first_of_three_seeds(&MemoryNetwork::new(1)).await;
 
-    sleep(Duration::from_millis(2_900)).await;
+    sleep(Duration::from_millis(5_900)).await;
     assert_eq!(immediate_status(&app, "/v1/nodes"), None);
     sleep(Duration::from_millis(200)).await;
     assert_eq!(immediate_status(&app, "/v1/nodes"), Some(200));

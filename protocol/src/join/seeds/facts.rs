@@ -23,7 +23,7 @@ pub struct SeedFacts {
     /// The seed addresses whose port was closed at the last attempt to reach them.
     ///
     /// If those of all other seeds are, a node that is a seed itself bootstraps a cluster after six
-    /// gossip intervals.
+    /// gossip intervals for each of them.
     pub closed: BTreeSet<SocketAddr>,
     /// The seed addresses that were not configured, but stored as peers before a restart.
     ///
