@@ -149,6 +149,7 @@ impl<A> Cluster<A> {
         self.expect_run(node);
         self.history.done(format!("{} crashes", node_id(node)));
         self.end(node, "crashed");
+        self.network.fail_host_at(addr_of(node));
     }
 
     /// Simulates the crash of a node's process, as after a panic or `kill -9`.

@@ -130,6 +130,12 @@ impl MemoryNetwork {
         self.lock().refusing.insert(crate::canonical(addr));
     }
 
+    /// Reports `addr` as an unreachable host, not a closed port, until a transport is opened there.
+    #[doc(hidden)]
+    pub fn fail_host_at(&self, addr: SocketAddr) {
+        self.lock().down.insert(crate::canonical(addr));
+    }
+
     /// Removes all blocks and partitions.
     pub fn heal(&self) {
         self.lock().blocked.clear();

@@ -37,6 +37,8 @@ pub(super) struct NetworkState {
     pub(super) blocked: HashSet<(SocketAddr, SocketAddr)>,
     /// Addresses whose hosts report a closed port, until a transport binds them.
     pub(super) refusing: HashSet<SocketAddr>,
+    /// Addresses whose hosts are down, until a transport binds them.
+    pub(super) down: HashSet<SocketAddr>,
     /// Pairs of addresses with their own conditions, in this direction.
     pub(super) links: HashMap<(SocketAddr, SocketAddr), Conditions>,
     pub(super) connections: Connections,
@@ -59,6 +61,7 @@ impl NetworkState {
             stats: NetworkStats::default(),
             blocked: HashSet::new(),
             refusing: HashSet::new(),
+            down: HashSet::new(),
             links: HashMap::new(),
             connections: Connections::default(),
             busy_until: BTreeMap::new(),
@@ -119,6 +122,7 @@ impl NetworkState {
         for (index, addr) in network.iter().enumerate() {
             self.listeners.insert(*addr, (id, index));
             self.refusing.remove(addr);
+            self.down.remove(addr);
         }
         self.endpoints.insert(id, Endpoint::new(bound, network, max_message_len, limits));
         Ok(id)
@@ -335,7 +339,11 @@ impl NetworkState {
         }
 
         let node_id = to.node_id().cloned();
-        let reason = UnreachableReason::PortClosed;
+        let reason = if self.down.contains(&addr) {
+            UnreachableReason::HostUnreachable
+        } else {
+            UnreachableReason::PortClosed
+        };
         let at = Instant::now() + self.latency(conditions);
         self.deliver(id, at, Inbound::Report(Report::Unreachable { node_id, addr, reason }));
     }

@@ -186,3 +186,22 @@ fn an_elder_that_leaves_does_not_end_the_wait_for_one_that_has_fallen_silent() {
         });
     }
 }
+
+#[test]
+fn a_seed_bootstraps_alone_if_the_other_process_has_crashed_but_not_if_its_host_has() {
+    for is_host_up in [true, false] {
+        for_each_seed(1, async |seed| {
+            let mut cluster = ClusterBuilder::new(seed, 2).start().await;
+            cluster.crash(0);
+            if is_host_up {
+                cluster.crash_process(1);
+            } else {
+                cluster.crash(1);
+            }
+
+            cluster.restart(0).await;
+            cluster.run_for(90 * SECOND).await;
+            assert_eq!(cluster.node(0).is_synced(), is_host_up);
+        });
+    }
+}
