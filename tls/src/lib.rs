@@ -139,7 +139,7 @@ pub mod __internal {
     #[cfg(feature = "__fuzzing")]
     pub use crate::fuzzing::{claimed_san, named_node, uri_sans};
     pub use crate::read::read_certificates;
-    pub use crate::reload::reminder::{is_limited_by_ca, renewal_margin};
+    pub use crate::reload::reminder::{has_only_ca_expired, is_limited_by_ca, renewal_margin};
 }
 
 pub use builder::TlsConfigBuilder;

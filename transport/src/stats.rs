@@ -55,12 +55,16 @@ pub struct TransportStats {
     pub peer_transports: BTreeMap<Arc<str>, Cow<'static, str>>,
     /// With the `auto` transport: the number of peers that are reached over TCP instead of QUIC.
     pub peers_on_fallback: usize,
-    /// The earliest expiry in this node's certificate chain.
+    /// The earliest expiry in this node's certificate chain, including its CA.
     #[serde(with = "unix_seconds::option")]
     pub credentials_expire_at: Option<SystemTime>,
     /// When that certificate became valid.
     #[serde(with = "unix_seconds::option")]
     pub credentials_valid_from: Option<SystemTime>,
+    /// Whether only the CA has expired, so that its nodes still accept each other.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub has_only_ca_expired: bool,
     /// The earliest time at which one of this node's revocation lists is due for an update.
     #[serde(with = "unix_seconds::option")]
     pub crl_next_update: Option<SystemTime>,

@@ -98,7 +98,8 @@ impl Facts<'_> {
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.time_awake(&stats),
-            has_expired: expires_at.is_some_and(|at| at < SystemTime::now()),
+            has_expired: expires_at.is_some_and(|at| at < SystemTime::now())
+                && !stats.transport.has_only_ca_expired,
             has_address_warning: !stats.address_warnings.is_empty(),
             local_addrs: node.local_addrs(),
             transport: stats.transport,

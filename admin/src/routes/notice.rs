@@ -218,9 +218,12 @@ fn of_credentials(report: &CredentialsReport) -> Option<Entry> {
         CredentialsReport::Expiring { not_after } => {
             let text = match not_after.duration_since(SystemTime::now()) {
                 Ok(left) => {
-                    format!("this node's certificate expires in {}; issue a new one", Brief(left))
+                    format!(
+                        "this node's certificate or its CA expires in {}; renew it",
+                        Brief(left)
+                    )
                 }
-                Err(_) => "this node's certificate has expired; issue a new one".into(),
+                Err(_) => "this node's certificate or its CA has expired; renew it".into(),
             };
             (None, Warning, text)
         }

@@ -71,6 +71,10 @@ fn the_check_the_log_the_doctor_and_a_gauge_show_that_the_nodes_own_ca_has_expir
     agent.process.log_line(WARNING);
     assert_eq!(gauge(&agent, CERTIFICATE_EXPIRY.name), 1_700_000_000);
 
+    // Its peers still accept it, so this must not fail `/ready` when it loses them.
+    let condition = agent.get("/v1/condition");
+    assert!(condition.contains(r#""problems":[]"#), "{condition}");
+
     let found = doctor(&config);
     assert!(found.out.contains(WARNING) && !found.out.contains("replace the file"), "{found:?}");
 }

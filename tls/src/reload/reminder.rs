@@ -44,6 +44,13 @@ pub fn is_limited_by_ca(credentials: &Credentials) -> bool {
     credentials.generation.own.limiting_ca().is_some()
 }
 
+/// Returns whether this node's CA has expired, while the rest of its chain is still valid.
+#[must_use]
+pub fn has_only_ca_expired(credentials: &Credentials) -> bool {
+    let now = SystemTime::now();
+    credentials.not_after() < now && now <= credentials.generation.own.validity.not_after
+}
+
 /// Warns before a certificate expires, then daily, and once more when it has expired.
 #[derive(Debug)]
 pub(crate) struct ExpiryWatch {
