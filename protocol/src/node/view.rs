@@ -238,7 +238,7 @@ pub(super) struct Machines<'a> {
     pub(super) partners: &'a mut Partners,
     pub(super) pushes: &'a mut Pushes,
     pub(super) source: &'a mut Source,
-    pub(super) leave: Option<&'a mut Departure>,
+    pub(super) departure: Option<&'a mut Departure>,
     pub(super) join: &'a Join,
     pub(super) rng: &'a mut StdRng,
 }
@@ -253,7 +253,7 @@ impl Node {
             partners: &mut self.partners,
             pushes: &mut self.pushes,
             source: &mut self.source,
-            leave: self.leaving.as_mut(),
+            departure: self.departure.as_mut(),
             join: &self.join,
             rng: &mut self.rng,
         };

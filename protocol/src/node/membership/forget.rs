@@ -76,7 +76,7 @@ impl Node {
         if *node_id == *self.config.node_id {
             return Err(ForgetError::Itself);
         }
-        if self.leaving.is_some() || self.own.is_observer() {
+        if self.departure.is_some() || self.own.is_observer() {
             return Err(ForgetError::NotGossiping);
         }
         let Some(member) = self.members.get(node_id) else {

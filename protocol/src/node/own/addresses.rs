@@ -106,7 +106,7 @@ impl Node {
         }
 
         // New connections would disturb a join or a leave.
-        if self.join.catch_up.has_joined() && self.leaving.is_none() {
+        if self.join.catch_up.has_joined() && self.departure.is_none() {
             let (addresses, inputs, rng) = self.split_for_addresses();
             for addr in addresses.take_tests(inputs, rng) {
                 self.gossip_with(Target::addr(addr), Purpose::Round);

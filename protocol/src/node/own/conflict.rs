@@ -120,7 +120,7 @@ impl Node {
         self.timers.stop(Timer::Yield);
         self.out.dirty.insert(self.config.node_id.clone());
         self.forget_acknowledgements();
-        self.restart_leave();
+        self.restart_departure();
         self.out.notify(Notice::GenerationBumped { from, to: self.own.identity.incarnation });
     }
 

@@ -46,23 +46,23 @@ impl Node {
     ///
     /// Once there is a result, you can drop the node.
     pub fn leave_outcome(&self) -> Option<LeaveOutcome> {
-        self.leaving.as_ref().filter(|departure| departure.mark() == Mark::Left)?.outcome()
+        self.departure.as_ref().filter(|departure| departure.mark() == Mark::Left)?.outcome()
     }
 
     pub(in crate::node) fn has_announced_leave(&self) -> bool {
-        self.leaving.as_ref().is_some_and(|departure| departure.mark() == Mark::Left)
+        self.departure.as_ref().is_some_and(|departure| departure.mark() == Mark::Left)
     }
 
     pub(super) fn depart(&mut self, mark: Mark) {
         let version = self.own.log.version();
         let interval = self.config.gossip_interval;
-        self.leaving = Some(Departure::new(mark, version, &self.members, interval, self.now));
+        self.departure = Some(Departure::new(mark, version, &self.members, interval, self.now));
         self.announce_departure(mark);
     }
 
     /// If this node is departing, hands over the log of its new incarnation.
-    pub(in crate::node) fn restart_leave(&mut self) {
-        let Some(departure) = &mut self.leaving else { return };
+    pub(in crate::node) fn restart_departure(&mut self) {
+        let Some(departure) = &mut self.departure else { return };
         departure.restart(self.now);
 
         let mark = departure.mark();
@@ -72,7 +72,7 @@ impl Node {
     fn announce_departure(&mut self, mark: Mark) {
         self.own.log.set_reserved(KEY_STATUS, mark.as_str(), self.now);
         self.out.dirty.insert(self.config.node_id.clone());
-        self.continue_leave();
+        self.continue_departure();
 
         // These peers could count on this node as a holder of their writes, or mistake its closed
         // port after a leave for a crash (rule R2).
@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// Ends the departure, or asks the witnesses that are due.
-    pub(in crate::node) fn continue_leave(&mut self) {
+    pub(in crate::node) fn continue_departure(&mut self) {
         let usual_round_trip = self.exchanges.round_trip_to(None);
         // A join that has timed out ends with any reply, even one without room for the seed's log.
         let has_no_members_yet = self.members.len() == 0 && !self.join.catch_up.is_ready();
@@ -113,14 +113,15 @@ impl Node {
         let is_observer = self.own.is_observer();
         let situation = Situation { is_joining, is_observer, usual_round_trip };
 
-        let (view, Machines { leave: Some(leave), partners, rng, .. }) = self.split() else {
+        let (view, Machines { departure: Some(departure), partners, rng, .. }) = self.split()
+        else {
             return;
         };
         let may_answer = |member: &Member| partners.may_answer(member);
-        let was_running = leave.outcome().is_none();
-        let step = leave.poll(view, may_answer, situation, rng);
-        let has_just_ended = was_running && leave.outcome().is_some();
-        self.timers.set(Timer::Leave, step.due);
+        let was_running = departure.outcome().is_none();
+        let step = departure.poll(view, may_answer, situation, rng);
+        let has_just_ended = was_running && departure.outcome().is_some();
+        self.timers.set(Timer::Departure, step.due);
 
         self.own.seal(&self.config);
         for peer in &step.ask {
@@ -138,7 +139,7 @@ impl Node {
         let set = self.member_set();
         let nonce = self.rng.random();
         let view = self.view();
-        let (Some(target), Some(leave)) = (view.target(peer), &self.leaving) else { return };
+        let (Some(target), Some(departure)) = (view.target(peer), &self.departure) else { return };
 
         // The digest names this node's log, those of its predecessors, and the witness's own, which
         // shows whether it is departing too.
@@ -150,7 +151,7 @@ impl Node {
             place: set.place_of(own_id).and_then(|place| u32::try_from(place).ok()),
             log: LogState { position: 0, version, progress: None },
         };
-        let others = leave.predecessors().iter().filter(|owner| {
+        let others = departure.predecessors().iter().filter(|owner| {
             self.members.get(owner).is_some_and(|member| member.is_marked() && member.is_gossiped())
         });
         let others =
@@ -186,7 +187,7 @@ impl Node {
     /// During a departure, records whether a message shows that its sender is responsive or complete.
     pub(in crate::node) fn record_witness(&mut self, context: &Context<'_>) {
         let Context { header, gossip, kind, is_validated, .. } = *context;
-        let Some(leave) = self.leaving.as_mut().filter(|leave| leave.outcome().is_none()) else {
+        let Some(departure) = self.departure.as_mut().filter(|it| it.outcome().is_none()) else {
             return;
         };
         // An observer does not send its log, so a reply that asks for nothing is no confirmation.
@@ -198,7 +199,7 @@ impl Node {
         let reply = if kind.is_reply() { gossip.have.as_ref() } else { None };
         let is_pulling = is_validated && matches!(kind, GossipKind::Pull { .. });
         if reply.is_some() || is_pulling {
-            leave.record_answer(&self.members, &peer.node_id, self.now);
+            departure.record_answer(&self.members, &peer.node_id, self.now);
         }
 
         // A reply lists the logs of which the responder has less.
@@ -209,9 +210,9 @@ impl Node {
             && let Some(request) = self.exchanges.get(header.echo)
             && request.purpose == Purpose::Leave
         {
-            leave.record_complete(&peer.node_id, peer.version, request.reply.started);
+            departure.record_complete(&peer.node_id, peer.version, request.reply.started);
         }
 
-        self.continue_leave();
+        self.continue_departure();
     }
 }

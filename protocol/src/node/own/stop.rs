@@ -25,14 +25,14 @@ impl Node {
     pub fn prepare_stop(&mut self, now: Timestamp) {
         self.advance(now);
         // An observer has nothing to hand over.
-        if self.leaving.is_none() && !self.own.is_observer() {
+        if self.departure.is_none() && !self.own.is_observer() {
             self.depart(Mark::Stopped);
         }
     }
 
     /// Returns whether the wait that [`Node::prepare_stop`] or [`Node::leave`] has started is over.
     pub fn may_stop(&self) -> bool {
-        self.leaving.as_ref().is_none_or(|departure| departure.outcome().is_some())
+        self.departure.as_ref().is_none_or(|departure| departure.outcome().is_some())
     }
 
     /// Returns the version up to which peers can get this node's log. An observer sends none of it.
@@ -91,7 +91,8 @@ impl Node {
 impl Inspector<'_> {
     /// Returns whether the wait of [`Node::prepare_stop`] has timed out without any confirmation.
     pub fn has_given_up_last_writes(self) -> bool {
-        let stop = self.node.leaving.as_ref().filter(|departure| departure.mark() == Mark::Stopped);
+        let stop =
+            self.node.departure.as_ref().filter(|departure| departure.mark() == Mark::Stopped);
         stop.and_then(Departure::outcome)
             .is_some_and(|outcome| outcome.confirmed == 0 && outcome.needed > 0)
     }
