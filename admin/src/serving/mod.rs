@@ -134,11 +134,14 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
     let _ = timeout(END_TIMEOUT, graceful.shutdown()).await;
 }
 
-/// A client may send many requests at once. Before each, it waits for its turn, so that others, such
+/// A client may send many requests at once. After each, it waits for its turn, so that others, such
 /// as health probes, do not have to wait for all of them.
+///
+/// Tasks do not resume in the order in which they have yielded, so an earlier wait would reorder writes.
 async fn take_turns(request: Request, next: Next) -> Response {
+    let response = next.run(request).await;
     yield_now().await;
-    next.run(request).await
+    response
 }
 
 /// Like [`serve`], but on a thread of its own. For clients that you do not trust: however many

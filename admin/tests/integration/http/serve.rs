@@ -202,6 +202,27 @@ async fn an_unread_write_is_dropped_if_its_client_has_gone_but_not_if_it_has_sto
     assert_eq!(handled, ["/awaited", "/last"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn requests_that_are_read_together_are_handled_in_that_order() {
+    let (caller, door) = Caller::new();
+    let (record, mut handled) = mpsc::unbounded_channel();
+    let handle = move |body: String| {
+        record.send(body).expect("the test runs");
+        async { "done" }
+    };
+    tokio::spawn(serve(door, Router::new().fallback(handle), pending()));
+    let mut clients = [caller.connect().await, caller.connect().await];
+    sleep(Duration::from_secs(1)).await;
+
+    for (client, body) in clients.iter_mut().zip(["1", "2"]) {
+        let request = format!("PUT / HTTP/1.1\r\ncontent-length: 1\r\n\r\n{body}");
+        client.write_all(request.as_bytes()).await.expect("the request is taken");
+    }
+
+    assert_eq!(soon("a request", handled.recv()).await.as_deref(), Some("1"));
+    assert_eq!(soon("a request", handled.recv()).await.as_deref(), Some("2"));
+}
+
 #[tokio::test]
 async fn a_client_that_closes_its_sending_side_gets_its_response() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
