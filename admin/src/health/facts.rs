@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use chitchat::__internal::{has_only_remembered_seeds, remembered_seeds};
+use chitchat::__internal::{has_only_remembered_seeds, join_stage, remembered_seeds};
+use chitchat::protocol::JoinStage;
 use chitchat::transport::TransportStats;
 use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
 
@@ -39,7 +40,7 @@ impl LastReply {
 
 pub(super) struct Facts<'a> {
     pub(super) close_reason: Option<CloseReason>,
-    pub(super) has_joined: bool,
+    pub(super) stage: JoinStage,
     pub(super) caught_up: bool,
     /// Like `caught_up`, but without the wait of a first node for a cluster that may not exist.
     pub(super) has_state: bool,
@@ -84,7 +85,7 @@ impl Facts<'_> {
         let expires_at = stats.transport.credentials_expire_at;
         Facts {
             close_reason: node.close_reason(),
-            has_joined: checkup.has_joined(),
+            stage: join_stage(node),
             caught_up,
             has_state,
             snapshot,

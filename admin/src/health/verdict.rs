@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chitchat::protocol::JoinStage;
 use chitchat::transport::AddressFamily;
 use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
@@ -244,7 +245,8 @@ impl Facts<'_> {
     }
 
     fn joining(&self, seeds: &[String]) -> Finding {
-        if self.has_joined || !self.members.is_empty() {
+        let has_found_cluster = self.stage >= JoinStage::Stalled || !self.members.is_empty();
+        if has_found_cluster {
             let reason = "the state of the cluster has not arrived yet";
             let remedy = "see /v1/transfers for its progress";
             return Finding::new(ProblemKind::Joining, reason, remedy).transient();
