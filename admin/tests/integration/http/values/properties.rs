@@ -1,5 +1,7 @@
 //! Partitions at random moments. Each failure names its seed.
 
+#![allow(clippy::print_stdout, reason = "the output of a failed test names its seed")]
+
 use std::ops::Range;
 use std::time::Duration;
 
