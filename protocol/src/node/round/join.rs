@@ -21,9 +21,9 @@ use crate::time::Timestamp;
 impl Node {
     /// Sets the addresses at which the node looks for its cluster, replacing any earlier ones.
     ///
-    /// The node does not resolve the names in [`Config::seeds`], so call this at startup and
-    /// whenever their addresses change. The list may include the node's own address. If the node
-    /// has no live peer, it contacts the seeds in the next
+    /// The node does not resolve the names in [`Config::seeds`](crate::Config::seeds), so call
+    /// this at startup and whenever their addresses change. The list may include the node's own
+    /// address. If the node has no live peer, it contacts the seeds in the next
     /// [`handle_timeout`](Self::handle_timeout), which becomes due immediately.
     pub fn set_seed_addrs(&mut self, addrs: Vec<SocketAddr>) {
         let has_changed = self.join.seeds.set(addrs);
