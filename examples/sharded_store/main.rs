@@ -12,14 +12,16 @@
 mod client;
 mod client_cache;
 mod drain;
+mod endpoints;
 mod server;
 mod store;
 
 use std::io::{Write as _, stdout};
 
 use axum::http::{Method, StatusCode};
+use chitchat::ChitchatConfig;
 use chitchat::tls::{TlsConfig, generate_secret};
-use store::{Error, Node};
+use store::{CLUSTER, Error, Node};
 
 const NODES: usize = 4;
 const KEYS: [&str; 4] = ["apple", "banana", "cherry", "date"];
@@ -48,8 +50,9 @@ async fn main() -> Result<(), Error> {
     let mut nodes: Vec<Node> = Vec::new();
     for index in 0..NODES {
         let seeds = nodes.first().map(|seed| seed.gossip.local_addrs()).unwrap_or_default();
-        let tls = TlsConfig::from_secret(&secret)?;
-        nodes.push(Node::start(&format!("node-{index}"), seeds, tls, say).await?);
+        let config = ChitchatConfig::builder(CLUSTER, format!("node-{index}"));
+        let config = config.listen(["127.0.0.1:0"]).seeds(seeds).build()?;
+        nodes.push(Node::start(config, TlsConfig::from_secret(&secret)?, say).await?);
     }
     for node in &nodes {
         node.wait_for_endpoints(NODES).await?;

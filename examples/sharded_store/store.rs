@@ -9,6 +9,7 @@
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,11 +29,12 @@ use tokio::task::JoinSet;
 use super::client::http_client;
 use super::client_cache::ClientCache;
 use super::drain::drain_and_leave;
+use super::endpoints::endpoints;
 use super::server::serve;
 
-const CLUSTER: &str = "store";
-/// The key in which a node publishes the address of its HTTP server.
-const ENDPOINT: &str = "endpoint";
+pub(crate) const CLUSTER: &str = "store";
+/// The key in which a node publishes the port of its HTTP server.
+const PORT: &str = "port";
 /// With each byte escaped, such a key still fits into a URI.
 const MAX_KEY_BYTES: usize = 16 << 10;
 /// The same as axum's default limit for the body of a request.
@@ -47,22 +49,19 @@ pub(crate) struct Node {
     pub(crate) gossip: ChitchatHandle,
     pub(crate) store: Arc<Store>,
     server: Handle<SocketAddr>,
-    server_task: JoinSet<()>,
+    server_tasks: JoinSet<()>,
 }
 
 impl Node {
     pub(crate) async fn start(
-        name: &str,
-        seeds: &[SocketAddr],
+        config: ChitchatConfig,
         tls: TlsConfig,
         log: impl Fn(String) + Send + Sync + 'static,
     ) -> Result<Node, Error> {
-        let identity = tls.bind(CLUSTER, name)?;
-        let config =
-            ChitchatConfig::builder(CLUSTER, name).listen(["127.0.0.1:0"]).seeds(seeds.to_vec());
-        let gossip = chitchat::spawn(config.build()?, QuicTransport::new(tls)).await?;
+        let gossip = chitchat::spawn(config, QuicTransport::new(tls.clone())).await?;
+        let name = gossip.id().node_id.to_string();
+        let identity = tls.bind(CLUSTER, &name)?;
 
-        let name = name.to_owned();
         let store = Arc::new(Store {
             gossip: gossip.clone(),
             clients: Mutex::new(ClientCache::new(identity.clone())),
@@ -73,34 +72,35 @@ impl Node {
             .route("/keys/{key}", get(on_any_key).put(on_any_key))
             .route("/local/{key}", get(on_local_key).put(on_local_key))
             .with_state(store.clone());
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        let endpoint = listener.local_addr()?;
+        let (port, listeners) = listen(gossip.local_addrs())?;
         let server = Handle::new();
-        let serving = serve(listener, identity, router, server.clone());
-        let logger = store.clone();
-        let mut server_task = JoinSet::new();
-        server_task.spawn(async move {
-            if let Err(error) = serving.await {
-                (logger.log)(format!("the server failed: {error}"));
-            }
-        });
+        let mut server_tasks = JoinSet::new();
+        for listener in listeners {
+            let serving = serve(listener, identity.clone(), router.clone(), server.clone());
+            let logger = store.clone();
+            server_tasks.spawn(async move {
+                if let Err(error) = serving.await {
+                    (logger.log)(format!("the server failed: {error}"));
+                }
+            });
+        }
 
         // Until then, the node may see only itself, and would own every key.
         gossip.synced().await?;
-        gossip.set(ENDPOINT, endpoint.to_string())?;
-        Ok(Node { gossip, store, server, server_task })
+        gossip.set(PORT, port.to_string())?;
+        Ok(Node { gossip, store, server, server_tasks })
     }
 
     pub(crate) async fn wait_for_endpoints(&self, count: usize) -> Result<(), Error> {
-        let mut endpoints = self.gossip.watch_key(ENDPOINT, str::parse::<SocketAddr>);
-        endpoints.wait_for(|endpoints| endpoints.len() == count).await?;
+        let mut ports = self.gossip.watch_key(PORT, str::parse::<u16>);
+        ports.wait_for(|ports| ports.len() == count).await?;
         Ok(())
     }
 
     pub(crate) async fn leave(self) -> Result<(), Error> {
         let finish_requests = async {
             self.server.graceful_shutdown(Some(SHUTDOWN_TIMEOUT));
-            self.server_task.join_all().await;
+            self.server_tasks.join_all().await;
         };
         Ok(drain_and_leave(&self.gossip, finish_requests).await?)
     }
@@ -108,9 +108,24 @@ impl Node {
     /// Stops without `leave`, so other nodes take this one for alive a little longer.
     pub(crate) async fn crash(self) -> Result<(), Error> {
         self.server.shutdown();
-        self.server_task.join_all().await;
+        self.server_tasks.join_all().await;
         Ok(self.gossip.shutdown().await?)
     }
+}
+
+/// Listens on one free port at the IP address of each of `addrs`, and returns that port too.
+fn listen(addrs: &[SocketAddr]) -> io::Result<(u16, Vec<TcpListener>)> {
+    let (first, others) = addrs.split_first().ok_or(ErrorKind::AddrNotAvailable)?;
+    for _ in 0..100 {
+        let listener = TcpListener::bind((first.ip(), 0))?;
+        let port = listener.local_addr()?.port();
+        let others = others.iter().map(|addr| TcpListener::bind((addr.ip(), port)));
+        match others.chain([Ok(listener)]).collect() {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            listeners => return Ok((port, listeners?)),
+        }
+    }
+    Err(ErrorKind::AddrInUse.into())
 }
 
 pub(crate) struct Store {
@@ -122,12 +137,19 @@ pub(crate) struct Store {
 
 impl Store {
     /// The nodes that can serve a key, with their endpoints, the owner first.
-    pub(crate) fn owners(&self, key: &str) -> Vec<(NodeId, SocketAddr)> {
+    pub(crate) fn owners(&self, key: &str) -> Vec<(NodeId, Vec<SocketAddr>)> {
+        let own_addrs = self.gossip.local_addrs();
+        let has_family =
+            |addr: &SocketAddr| own_addrs.iter().any(|it| it.is_ipv6() == addr.is_ipv6());
+
         let snapshot = self.gossip.snapshot();
-        let ranked = chitchat::rank(key, snapshot.live_nodes());
-        ranked
-            .filter_map(|it| Some((it.id().node_id.clone(), it.get(ENDPOINT)?.parse().ok()?)))
-            .collect()
+        let ranked = chitchat::rank(key, snapshot.live_nodes()).filter_map(|state| {
+            let mut endpoints = endpoints(state);
+            // An address family that this node does not use is unlikely to work, so it comes last.
+            endpoints.sort_by_key(|addr| !has_family(addr));
+            (!endpoints.is_empty()).then(|| (state.id().node_id.clone(), endpoints))
+        });
+        ranked.collect()
     }
 
     /// Gets the reply of the first node that answers. Both methods are safe to repeat.
@@ -140,23 +162,38 @@ impl Store {
             return (StatusCode::BAD_REQUEST, "a key cannot be empty, `.` or `..`".into());
         }
         let path = format!("/local/{}", utf8_percent_encode(key, NON_ALPHANUMERIC));
-        for (owner, endpoint) in self.owners(key) {
+        for (owner, endpoints) in self.owners(key) {
             if owner == self.gossip.id().node_id {
                 return self.apply(&method, key, body);
             }
-            match self.send(&owner, endpoint, method.clone(), &path, body.clone()).await {
+            match self.send(&owner, &endpoints, method.clone(), &path, body.clone()).await {
                 Ok(reply) => return reply,
-                Err(error) => {
-                    let error = with_causes(&*error);
-                    (self.log)(format!("{owner} failed ({error}); trying the next node"));
-                }
+                Err(error) => (self.log)(format!("{owner} failed ({error}); trying the next node")),
             }
         }
         (StatusCode::SERVICE_UNAVAILABLE, Bytes::new())
     }
 
-    /// Sends one request, and fails unless the node `to` replies.
+    /// Tries the endpoints in turn, and fails unless the node `to` replies at one of them.
     pub(crate) async fn send(
+        &self,
+        to: &NodeId,
+        endpoints: &[SocketAddr],
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Reply, Error> {
+        let mut errors = Vec::new();
+        for endpoint in endpoints {
+            match self.send_to(to, *endpoint, method.clone(), path, body.clone()).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => errors.push(with_causes(&*error)),
+            }
+        }
+        Err(errors.join("; ").into())
+    }
+
+    async fn send_to(
         &self,
         to: &NodeId,
         endpoint: SocketAddr,

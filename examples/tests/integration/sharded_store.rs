@@ -6,6 +6,8 @@ mod client;
 mod client_cache;
 #[path = "../../sharded_store/drain.rs"]
 mod drain;
+#[path = "../../sharded_store/endpoints.rs"]
+mod endpoints;
 #[path = "../../sharded_store/server.rs"]
 mod server;
 #[path = "../../sharded_store/store.rs"]
@@ -17,9 +19,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
+use chitchat::ChitchatConfig;
 use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig, generate_secret};
+use chitchat_test_support::detector::TOLERANT_PHI;
 use chitchat_test_support::wait::soon;
-use store::{Node, Store};
+use store::{CLUSTER, Node, Store};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -40,10 +44,16 @@ impl Cluster {
     }
 
     async fn join(&mut self, name: &str, tls: &TlsConfig) {
+        self.join_at(&["127.0.0.1:0"], name, tls).await;
+    }
+
+    async fn join_at(&mut self, listen: &[&str], name: &str, tls: &TlsConfig) {
         let seeds = self.nodes.first().map(|it| it.gossip.local_addrs()).unwrap_or_default();
+        let config = ChitchatConfig::builder(CLUSTER, name).listen(listen).seeds(seeds);
+        let config = config.phi_threshold(TOLERANT_PHI).build().unwrap();
         let log = self.log.clone();
         let log = move |line| log.lock().unwrap().push(line);
-        self.nodes.push(Node::start(name, seeds, tls.clone(), log).await.unwrap());
+        self.nodes.push(Node::start(config, tls.clone(), log).await.unwrap());
         for node in &self.nodes {
             soon("all endpoints", node.wait_for_endpoints(self.nodes.len())).await.unwrap();
         }
@@ -61,7 +71,7 @@ impl Cluster {
     }
 
     fn endpoint(&self, node: usize) -> SocketAddr {
-        self.nodes[node].gossip.get("endpoint").unwrap().parse().unwrap()
+        endpoints::endpoints(self.nodes[node].gossip.snapshot().self_state().unwrap())[0]
     }
 
     async fn write_and_read(&self, writer: usize, reader: usize, key: &str, value: &str) {
@@ -98,17 +108,45 @@ async fn the_owner_names_its_callers_who_reuse_connections_and_move_on_after_a_c
 async fn a_node_at_the_endpoint_of_another_gets_no_request_and_the_next_one_is_tried() {
     let cluster = Cluster::start(&with_secret(&generate_secret().unwrap())).await;
     let key = cluster.key_of(&["c", "a"]);
-    let taken = cluster.endpoint(1).to_string();
-    cluster.nodes[2].gossip.set("endpoint", &*taken).unwrap();
+    let taken = cluster.endpoint(1).port().to_string();
+    cluster.nodes[2].gossip.set("port", &*taken).unwrap();
     let mut seen = cluster.nodes[0]
         .gossip
-        .watch(|snapshot| snapshot.node("c").and_then(|c| c.get("endpoint")).map(str::to_owned));
-    soon("the new endpoint", seen.wait_for(|endpoint| endpoint.as_ref() == Some(&taken)))
-        .await
-        .unwrap();
+        .watch(|snapshot| snapshot.node("c").and_then(|c| c.get("port")).map(str::to_owned));
+    soon("the new port", seen.wait_for(|port| port.as_ref() == Some(&taken))).await.unwrap();
     cluster.write_and_read(0, 0, &key, "value").await;
     assert_eq!(cluster.lines("issued to another node (chitchat://store/b)").len(), 2);
     assert_eq!(cluster.lines(" from "), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_ipv4_only_and_an_ipv6_only_node_call_the_same_owner() {
+    if std::net::UdpSocket::bind("[::1]:0").is_err() {
+        let _ =
+            std::io::Write::write_all(&mut std::io::stderr(), b"skipped: this host has no IPv6\n");
+        return;
+    }
+    let [a, b, c] = with_secret(&generate_secret().unwrap());
+    let mut cluster = Cluster::start(&[]).await;
+    cluster.join_at(&["127.0.0.1:0", "[::1]:0"], "a", &a).await;
+    cluster.join_at(&["127.0.0.1:0"], "b", &b).await;
+    cluster.join_at(&["[::1]:0"], "c", &c).await;
+
+    let key = cluster.key_of(&["a"]);
+    cluster.write_and_read(1, 2, &key, "value").await;
+    assert_eq!(cluster.lines(&format!("a: PUT {key:?} from \"b\" at 127.0.0.1:")).len(), 1);
+    assert_eq!(cluster.lines(&format!("a: GET {key:?} from \"c\" at [::1]:")).len(), 1);
+    cluster.write_and_read(0, 0, &cluster.key_of(&["c"]), "value").await;
+    assert_eq!(cluster.lines("trying the next node"), [""; 0]);
+}
+
+#[tokio::test]
+async fn the_next_endpoint_of_a_node_is_tried_if_one_fails() {
+    let cluster = Cluster::start(&with_secret(&generate_secret().unwrap())).await;
+    let (to, endpoints) = ("c".into(), [cluster.endpoint(1), cluster.endpoint(2)]);
+    let put = cluster.nodes[0].store.send(&to, &endpoints, Method::PUT, "/local/k", "".into());
+    assert_eq!(put.await.unwrap().0, StatusCode::NO_CONTENT);
+    assert_eq!(cluster.lines("c: PUT").len(), 1);
 }
 
 #[tokio::test]
@@ -136,8 +174,9 @@ impl Load {
         let task = tokio::spawn(async move {
             for round in (0..).take_while(|round| counter.send(*round).is_ok()) {
                 let path = format!("/keys/{round}");
-                for (to, endpoint) in store.owners("any") {
-                    let reply = store.send(&to, endpoint, Method::PUT, &path, "value".into()).await;
+                for (to, endpoints) in store.owners("any") {
+                    let reply =
+                        store.send(&to, &endpoints, Method::PUT, &path, "value".into()).await;
                     assert_eq!(reply.unwrap(), (StatusCode::NO_CONTENT, "".into()));
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -29,12 +29,12 @@ fn every_link_of_the_guide_has_a_target_in_rustdoc() {
 #[tokio::test(start_paused = true)]
 async fn the_steps_for_a_shutdown_can_be_repeated() {
     let config = ChitchatConfig::builder("c", "n").listen(["10.0.0.1:0"]).tokio_clock();
-    let config = config.initial_key_values([("endpoint", "ready")]).build().expect("valid");
+    let config = config.initial_key_values([("port", "80")]).build().expect("valid");
     let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.expect("a node");
 
     for run in 1..=2 {
         assert_eq!(drain::drain_and_leave(&node, async {}).await, Ok(()), "run {run}");
         assert!(node.is_closed());
-        assert_eq!(node.get("endpoint"), None);
+        assert_eq!(node.get("port"), None);
     }
 }

@@ -69,6 +69,7 @@ fn the_manual_shows_the_code_that_is_tested() {
         (calls, include_str!("grpc.rs")),
         (calls, include_str!("quic.rs")),
         (guide, include_str!("../../../../examples/sharded_store/drain.rs")),
+        (guide, include_str!("../../../../examples/sharded_store/endpoints.rs")),
     ] {
         let page: Vec<_> = page.lines().collect();
         let is_header = |line: &&str| line.is_empty() || line.starts_with("//!");
