@@ -5,23 +5,27 @@
 //! cargo run --example sharded_store
 //! ```
 //!
-//! `store.rs` finds the owner of a key, and forwards requests to it. The other modules are the
-//! manual's recipes for axum and reqwest, which you can copy as they are. Here four nodes run in one
-//! process. One leaves, and one crashes.
+//! `store.rs` finds the owner of a key, and forwards requests to it. `handover.rs` and `values.rs`
+//! move a value when its owner changes. The other modules are the manual's recipes, which you can
+//! copy as they are. Here four nodes run in one process. One restarts, and one crashes.
 
 mod client;
 mod client_cache;
 mod drain;
 mod endpoints;
+mod handover;
 mod server;
 mod store;
+mod values;
 
 use std::io::{Write as _, stdout};
+use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use chitchat::ChitchatConfig;
 use chitchat::tls::{TlsConfig, generate_secret};
 use store::{CLUSTER, Error, Node};
+use tokio::time::{sleep, timeout};
 
 const NODES: usize = 4;
 const KEYS: [&str; 4] = ["apple", "banana", "cherry", "date"];
@@ -30,15 +34,42 @@ fn say(line: String) {
     let _ = writeln!(stdout(), "{line}");
 }
 
-/// Writes all keys through one node, and reads them through another.
-async fn write_and_read(writer: &Node, reader: &Node) -> Result<(), Error> {
+async fn start(name: &str, running: &[Node], secret: &str) -> Result<Node, Error> {
+    let seeds = running.first().map(|seed| seed.gossip.local_addrs()).unwrap_or_default();
+    let config = ChitchatConfig::builder(CLUSTER, name).listen(["127.0.0.1:0"]).seeds(seeds);
+    Node::start(config.build()?, TlsConfig::from_secret(secret)?, say).await
+}
+
+async fn wait_until_all_are_ready(nodes: &[Node]) -> Result<(), Error> {
+    for node in nodes {
+        node.wait_for_endpoints(nodes.len()).await?;
+    }
+    Ok(())
+}
+
+/// Removes the owner of the first key from `nodes`.
+fn take_owner(nodes: &mut Vec<Node>) -> Result<Node, Error> {
+    let owner = nodes[0].store.owners(KEYS[0]).remove(0).0;
+    let position = nodes.iter().position(|node| node.gossip.id().node_id == owner);
+    Ok(nodes.remove(position.ok_or("the owner is not one of the nodes")?))
+}
+
+async fn write(node: &Node) {
     for key in KEYS {
-        let value = key.to_uppercase();
-        writer.store.request(Method::PUT, key, value.clone().into()).await;
-        let reply = reader.store.request(Method::GET, key, "".into()).await;
-        if reply != (StatusCode::OK, value.into()) {
-            return Err(format!("unexpected reply for {key}: {reply:?}").into());
-        }
+        node.store.request(Method::PUT, key, key.to_uppercase().into()).await;
+    }
+}
+
+/// Reads all keys, and waits for those that are still moving.
+async fn read(node: &Node) -> Result<(), Error> {
+    for key in KEYS {
+        let expected = (StatusCode::OK, key.to_uppercase().into());
+        let arrival = async {
+            while node.store.request(Method::GET, key, "".into()).await != expected {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        timeout(Duration::from_secs(30), arrival).await.map_err(|_| format!("{key} is lost"))?;
     }
     Ok(())
 }
@@ -49,24 +80,25 @@ async fn main() -> Result<(), Error> {
     let secret = generate_secret()?;
     let mut nodes: Vec<Node> = Vec::new();
     for index in 0..NODES {
-        let seeds = nodes.first().map(|seed| seed.gossip.local_addrs()).unwrap_or_default();
-        let config = ChitchatConfig::builder(CLUSTER, format!("node-{index}"));
-        let config = config.listen(["127.0.0.1:0"]).seeds(seeds).build()?;
-        nodes.push(Node::start(config, TlsConfig::from_secret(&secret)?, say).await?);
+        nodes.push(start(&format!("node-{index}"), &nodes, &secret).await?);
     }
-    for node in &nodes {
-        node.wait_for_endpoints(NODES).await?;
-    }
-    write_and_read(&nodes[0], &nodes[1]).await?;
+    wait_until_all_are_ready(&nodes).await?;
+    write(&nodes[0]).await;
+    read(&nodes[1]).await?;
 
-    let leaving = nodes.remove(NODES - 1);
-    say(format!("\n{} leaves. It serves until its peers know.", leaving.gossip.id().node_id));
+    let leaving = take_owner(&mut nodes)?;
+    let name = leaving.gossip.id().node_id;
+    say(format!("\n{name} leaves. It serves until its peers know, and hands its values over."));
     leaving.leave().await?;
-    write_and_read(&nodes[0], &nodes[1]).await?;
+    read(&nodes[1]).await?;
 
-    let owner = nodes[0].store.owners(KEYS[0]).remove(0).0;
-    say(format!("\n{owner} crashes. Its values are lost, and its keys move to the next node."));
-    let position = nodes.iter().position(|node| node.gossip.id().node_id == owner);
-    nodes.remove(position.ok_or("the owner is not one of the nodes")?).crash().await?;
-    write_and_read(&nodes[0], &nodes[1]).await
+    say(format!("\n{name} returns empty, and its peers hand the values back."));
+    nodes.push(start(&name, &nodes, &secret).await?);
+    wait_until_all_are_ready(&nodes).await?;
+    read(&nodes[1]).await?;
+
+    say(format!("\n{name} crashes. Its values are lost, and its keys move to the next node."));
+    take_owner(&mut nodes)?.crash().await?;
+    write(&nodes[0]).await;
+    read(&nodes[1]).await
 }

@@ -4,20 +4,21 @@
 //! | --- | --- |
 //! | `GET`, `PUT /keys/KEY` | forwards the request to the key's owner |
 //! | `GET`, `PUT /local/KEY` | reads or writes on this node, so nothing is forwarded twice |
+//! | `PUT /handover/KEY/VERSION` | takes over a value from the key's previous owner |
 //!
-//! There are no replicas, so this is a cache: when a key moves to another node, its value is lost.
+//! There are no replicas, so a crash loses the node's values. A join or a leave loses none, but a
+//! read can miss a value, or get an older one, while its key is moving.
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{ConnectInfo, Path, State};
 use axum::http::{Method, StatusCode};
-use axum::routing::get;
+use axum::routing::{get, put};
 use axum::{Extension, Router};
 use axum_server::Handle;
 use chitchat::quic::QuicTransport;
@@ -30,15 +31,17 @@ use super::client::http_client;
 use super::client_cache::ClientCache;
 use super::drain::drain_and_leave;
 use super::endpoints::endpoints;
+use super::handover;
 use super::server::serve;
+use super::values::Values;
 
 pub(crate) const CLUSTER: &str = "store";
 /// The key in which a node publishes the port of its HTTP server.
-const PORT: &str = "port";
+pub(crate) const PORT: &str = "port";
 /// With each byte escaped, such a key still fits into a URI.
 const MAX_KEY_BYTES: usize = 16 << 10;
 /// The same as axum's default limit for the body of a request.
-const MAX_REPLY_BYTES: usize = 2 << 20;
+const MAX_VALUE_BYTES: usize = 2 << 20;
 /// How long a node that leaves waits for running requests.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -50,6 +53,7 @@ pub(crate) struct Node {
     pub(crate) store: Arc<Store>,
     server: Handle<SocketAddr>,
     server_tasks: JoinSet<()>,
+    handover_task: JoinSet<()>,
 }
 
 impl Node {
@@ -71,6 +75,7 @@ impl Node {
         let router = Router::new()
             .route("/keys/{key}", get(on_any_key).put(on_any_key))
             .route("/local/{key}", get(on_local_key).put(on_local_key))
+            .route("/handover/{key}/{version}", put(handover::on_handover))
             .with_state(store.clone());
         let (port, listeners) = listen(gossip.local_addrs())?;
         let server = Handle::new();
@@ -85,10 +90,13 @@ impl Node {
             });
         }
 
+        let mut handover_task = JoinSet::new();
+        handover_task.spawn(handover::follow_owners(store.clone()));
+
         // Until then, the node may see only itself, and would own every key.
         gossip.synced().await?;
         gossip.set(PORT, port.to_string())?;
-        Ok(Node { gossip, store, server, server_tasks })
+        Ok(Node { gossip, store, server, server_tasks, handover_task })
     }
 
     pub(crate) async fn wait_for_endpoints(&self, count: usize) -> Result<(), Error> {
@@ -97,16 +105,19 @@ impl Node {
         Ok(())
     }
 
-    pub(crate) async fn leave(self) -> Result<(), Error> {
+    pub(crate) async fn leave(mut self) -> Result<(), Error> {
         let finish_requests = async {
             self.server.graceful_shutdown(Some(SHUTDOWN_TIMEOUT));
             self.server_tasks.join_all().await;
+            self.handover_task.shutdown().await;
+            handover::finish(&self.store).await;
         };
         Ok(drain_and_leave(&self.gossip, finish_requests).await?)
     }
 
     /// Stops without `leave`, so other nodes take this one for alive a little longer.
-    pub(crate) async fn crash(self) -> Result<(), Error> {
+    pub(crate) async fn crash(mut self) -> Result<(), Error> {
+        self.handover_task.shutdown().await;
         self.server.shutdown();
         self.server_tasks.join_all().await;
         Ok(self.gossip.shutdown().await?)
@@ -129,10 +140,10 @@ fn listen(addrs: &[SocketAddr]) -> io::Result<(u16, Vec<TcpListener>)> {
 }
 
 pub(crate) struct Store {
-    gossip: ChitchatHandle,
+    pub(crate) gossip: ChitchatHandle,
     clients: Mutex<ClientCache<reqwest::Client>>,
-    values: Mutex<HashMap<String, Bytes>>,
-    log: Box<dyn Fn(String) + Send + Sync>,
+    values: Mutex<Values>,
+    pub(crate) log: Box<dyn Fn(String) + Send + Sync>,
 }
 
 impl Store {
@@ -157,11 +168,15 @@ impl Store {
         if key.len() > MAX_KEY_BYTES {
             return (StatusCode::URI_TOO_LONG, Bytes::new());
         }
+        // No other node would take over such a value.
+        if body.len() > MAX_VALUE_BYTES {
+            return (StatusCode::PAYLOAD_TOO_LARGE, Bytes::new());
+        }
         // No escape keeps these in the path of a URL.
         if matches!(key, "" | "." | "..") {
             return (StatusCode::BAD_REQUEST, "a key cannot be empty, `.` or `..`".into());
         }
-        let path = format!("/local/{}", utf8_percent_encode(key, NON_ALPHANUMERIC));
+        let path = format!("/local/{}", escape(key));
         for (owner, endpoints) in self.owners(key) {
             if owner == self.gossip.id().node_id {
                 return self.apply(&method, key, body);
@@ -209,17 +224,21 @@ impl Store {
         let response = client.request(method, url).body(body).send().await?;
         let status = response.status();
         let body = Body::new(reqwest::Body::from(response));
-        Ok((status, axum::body::to_bytes(body, MAX_REPLY_BYTES).await?))
+        Ok((status, axum::body::to_bytes(body, MAX_VALUE_BYTES).await?))
+    }
+
+    pub(crate) fn values(&self) -> MutexGuard<'_, Values> {
+        self.values.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn apply(&self, method: &Method, key: &str, body: Bytes) -> Reply {
-        let mut values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut values = self.values();
         if method == Method::PUT {
-            values.insert(key.to_owned(), body);
+            values.write(key, body);
             return (StatusCode::NO_CONTENT, Bytes::new());
         }
         match values.get(key) {
-            Some(value) => (StatusCode::OK, value.clone()),
+            Some(value) => (StatusCode::OK, value.bytes.clone()),
             None => (StatusCode::NOT_FOUND, Bytes::new()),
         }
     }
@@ -244,6 +263,11 @@ async fn on_local_key(
 ) -> Reply {
     (store.log)(format!("{method} {key:?} from {:?} at {addr}", caller.node_id));
     store.apply(&method, &key, body)
+}
+
+/// Escapes a key for the path of a URL.
+pub(crate) fn escape(key: &str) -> String {
+    utf8_percent_encode(key, NON_ALPHANUMERIC).to_string()
 }
 
 /// reqwest's own message says only "error sending request". The reason is among its sources.

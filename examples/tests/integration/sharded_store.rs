@@ -8,12 +8,16 @@ mod client_cache;
 mod drain;
 #[path = "../../sharded_store/endpoints.rs"]
 mod endpoints;
+#[path = "../../sharded_store/handover.rs"]
+mod handover;
 #[path = "../../sharded_store/server.rs"]
 mod server;
 #[path = "../../sharded_store/store.rs"]
 mod store;
+#[path = "../../sharded_store/values.rs"]
+mod values;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -26,6 +30,7 @@ use chitchat_test_support::wait::soon;
 use store::{CLUSTER, Node, Store};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use values::{Value, Values};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -80,6 +85,29 @@ impl Cluster {
         let (status, body) = self.nodes[reader].store.request(Method::GET, key, "".into()).await;
         assert_eq!((status, &*body), (StatusCode::OK, value.as_bytes()));
     }
+
+    /// Waits until each key is on its owner and on no other node, and then reads it.
+    async fn expect_on_owners(&self, expected: &BTreeMap<String, String>) {
+        let is_settled = |node: &Node| {
+            let is_own = |key: &&String| node.store.owners(key)[0].0 == node.gossip.id().node_id;
+            let mut held = node.store.values().keys();
+            // A write that was not confirmed may have been stored too.
+            held.retain(|key| expected.contains_key(key));
+            held.sort();
+            held.iter().eq(expected.keys().filter(is_own))
+        };
+        soon("each value is on its owner", async {
+            while !self.nodes.iter().all(is_settled) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        })
+        .await;
+
+        for (key, value) in expected {
+            let reply = self.nodes[0].store.request(Method::GET, key, "".into()).await;
+            assert_eq!(reply, (StatusCode::OK, value.clone().into()), "{key}");
+        }
+    }
 }
 
 fn with_secret(secret: &str) -> [TlsConfig; 3] {
@@ -115,7 +143,9 @@ async fn a_node_at_the_endpoint_of_another_gets_no_request_and_the_next_one_is_t
         .watch(|snapshot| snapshot.node("c").and_then(|c| c.get("port")).map(str::to_owned));
     soon("the new port", seen.wait_for(|port| port.as_ref() == Some(&taken))).await.unwrap();
     cluster.write_and_read(0, 0, &key, "value").await;
-    assert_eq!(cluster.lines("issued to another node (chitchat://store/b)").len(), 2);
+    let failures = cluster.lines("trying the next node");
+    assert_eq!(failures.len(), 2);
+    assert!(failures.iter().all(|it| it.contains("issued to another node (chitchat://store/b)")));
     assert_eq!(cluster.lines(" from "), [""; 0]);
 }
 
@@ -150,16 +180,101 @@ async fn the_next_endpoint_of_a_node_is_tried_if_one_fails() {
 }
 
 #[tokio::test]
-async fn a_key_that_fits_no_url_is_rejected_by_every_node() {
+async fn a_key_or_value_that_fits_no_request_is_rejected_by_every_node() {
     let cluster = Cluster::start(&with_secret(&generate_secret().unwrap())).await;
     for (key, expected) in [("", 400), (".", 400), ("..", 400), (&"?".repeat(30_000), 414)] {
         for node in &cluster.nodes {
             assert_eq!(node.store.request(Method::PUT, key, "".into()).await.0, expected);
         }
     }
+    for node in &cluster.nodes {
+        let too_large = vec![0; (2 << 20) + 1].into();
+        assert_eq!(node.store.request(Method::PUT, "k", too_large).await.0, 413);
+    }
     for key in ["../keys/k", "%2e", &"?".repeat(16 << 10)] {
         cluster.write_and_read(0, 1, key, &"v".repeat(100_000)).await;
     }
+}
+
+/// Writes to a node until its server stops, like a peer with an outdated view. Returns the writes
+/// that were confirmed.
+async fn write_until_stopped(
+    from: &Store,
+    to: &str,
+    endpoint: SocketAddr,
+) -> Vec<(String, String)> {
+    let (to, endpoints) = (to.into(), [endpoint]);
+    let mut confirmed = Vec::new();
+    loop {
+        let key = format!("late-{to}-{}", confirmed.len());
+        let path = format!("/local/{key}");
+        match from.send(&to, &endpoints, Method::PUT, &path, "late".into()).await {
+            Ok((StatusCode::NO_CONTENT, _)) => confirmed.push((key, "late".to_owned())),
+            _ => return confirmed,
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_rolling_restart_loses_no_value() {
+    let credentials = with_secret(&generate_secret().unwrap());
+    let mut cluster = Cluster::start(&credentials).await;
+    let mut expected = BTreeMap::new();
+    for number in 0..30 {
+        let (key, value) = (format!("key/{number} ?%"), number.to_string());
+        cluster.write_and_read(0, 1, &key, &value).await;
+        expected.insert(key, value);
+    }
+
+    for (name, tls) in NAMES.iter().zip(&credentials) {
+        let endpoint = cluster.endpoint(0);
+        let leaving = cluster.nodes.remove(0);
+        assert!(!leaving.store.values().keys().is_empty());
+        let writes = write_until_stopped(&cluster.nodes[0].store, name, endpoint);
+        let (left, late) = tokio::join!(Box::pin(leaving.leave()), soon("the stop", writes));
+        left.unwrap();
+        expected.extend(late);
+        cluster.expect_on_owners(&expected).await;
+
+        cluster.join(name, tls).await;
+        cluster.expect_on_owners(&expected).await;
+    }
+    assert_eq!(cluster.lines("are lost"), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_write_to_a_former_owner_is_handed_over() {
+    let cluster = Cluster::start(&with_secret(&generate_secret().unwrap())).await;
+    let key = cluster.key_of(&["c"]);
+    cluster.write_and_read(0, 0, &key, "old").await;
+    cluster.nodes[1].store.values().write(&key, "new".into());
+    cluster.expect_on_owners(&[(key, "new".to_owned())].into()).await;
+}
+
+#[test]
+fn a_handover_replaces_no_newer_value_and_blocks_no_later_write() {
+    let mut values = Values::default();
+    values.write("k", "new".into());
+    values.merge("k", Value { version: 1, bytes: "old".into() });
+    assert_eq!(values.get("k").unwrap().bytes, "new");
+
+    values.merge("k", Value { version: u128::MAX / 2, bytes: "from a fast clock".into() });
+    values.write("k", "latest".into());
+    assert_eq!(values.get("k").unwrap().bytes, "latest");
+}
+
+#[test]
+fn a_value_that_is_handed_back_during_its_handover_is_kept() {
+    let mut values = Values::default();
+    values.write("k", "value".into());
+    let sent = values.get("k").unwrap();
+    values.merge("k", Value { version: sent.version, bytes: sent.bytes.clone() });
+    values.release("k", &sent);
+
+    let kept = values.get("k").unwrap();
+    values.release("k", &kept);
+    assert!(values.get("k").is_none());
 }
 
 /// Steady requests from one node to each endpoint that it knows. None is retried.
