@@ -6,11 +6,13 @@
 //!
 //! The router picks a cache that probably has the requested path, and otherwise spreads paths by
 //! the caches' weights. All nodes run in one process and gossip over QUIC. The example shows a
-//! rolling upgrade that adds a field, a value that cannot be decoded, and a node that fails.
+//! rolling upgrade that adds a field, a small change to a large filter, a value that cannot be
+//! decoded, and a node that fails.
 
 #![allow(clippy::print_stdout, reason = "the example prints its result")]
 
 mod bloom;
+mod filter;
 
 use std::net::SocketAddr;
 
@@ -18,13 +20,12 @@ use chitchat::{ChitchatConfig, ChitchatHandle, LiveValues, quic::QuicTransport, 
 use serde::{Deserialize, Serialize};
 
 use bloom::Bloom;
+use filter::Filters;
 
 type Error = Box<dyn std::error::Error>;
 type Descriptors = LiveValues<Descriptor, serde_json::Error>;
-type Filters = LiveValues<Bloom, String>;
 
 const DESCRIPTOR: &str = "descriptor";
-const BLOOM: &str = "bloom";
 
 /// What a cache publishes about itself.
 #[derive(Serialize, Deserialize)]
@@ -47,9 +48,8 @@ struct OldDescriptor {
 
 /// Chooses the cache for a request. This decodes nothing, and takes no lock.
 fn route<'a>(path: &str, caches: &'a Descriptors, filters: &Filters) -> Option<&'a Descriptor> {
-    let probable_hit = caches.iter().find(|cache| {
-        filters.get(&cache.owner.node_id, BLOOM).is_some_and(|filter| filter.may_contain(path))
-    });
+    let probable_hit =
+        caches.iter().find(|cache| filter::may_store(filters, &cache.owner.node_id, path));
     if let Some(cache) = probable_hit {
         return Some(cache.value);
     }
@@ -73,14 +73,20 @@ async fn start(name: &str, seeds: &[SocketAddr], tls: &TlsConfig) -> Result<Chit
     Ok(chitchat::spawn(config.build()?, QuicTransport::new(tls.clone())).await?)
 }
 
-/// Publishes a cache's descriptor and the paths that it stores, as one atomic update.
+/// The paths that a cache stores at its start.
+fn paths_of(cache: &str) -> Vec<String> {
+    let thumbnails = (0..2_000).map(|number| format!("/{cache}/{number}.png"));
+    thumbnails.chain([format!("/{cache}.png")]).collect()
+}
+
+/// Publishes a cache. Writes arrive in order, so a router that has the descriptor has the filter.
 fn publish(
     node: &ChitchatHandle,
     descriptor: &impl Serialize,
-    paths: &[&str],
+    paths: &[String],
 ) -> Result<(), Error> {
-    let descriptor = serde_json::to_string(descriptor)?;
-    node.set_many([(DESCRIPTOR, descriptor), (BLOOM, Bloom::of(paths).encode())])?;
+    filter::publish(node, paths)?;
+    node.set(DESCRIPTOR, serde_json::to_string(descriptor)?)?;
     Ok(())
 }
 
@@ -93,12 +99,12 @@ async fn main() -> Result<(), Error> {
     let c = start("c", router.local_addrs(), &tls).await?;
 
     let mut caches = router.watch_key(DESCRIPTOR, |text| serde_json::from_str::<Descriptor>(text));
-    let mut filters = router.watch_key(BLOOM, Bloom::decode);
+    let mut filters = router.watch_prefix(filter::PREFIX, Bloom::decode);
 
     println!("During a rolling upgrade, cache a does not publish a weight yet:");
-    publish(&a, &OldDescriptor { endpoint: "a.example.org:80".into() }, &["/a.png"])?;
-    publish(&b, &Descriptor { endpoint: "b.example.org:80".into(), weight: 2 }, &["/b.png"])?;
-    publish(&c, &Descriptor { endpoint: "c.example.org:80".into(), weight: 4 }, &["/c.png"])?;
+    publish(&a, &OldDescriptor { endpoint: "a.example.org:80".into() }, &paths_of("a"))?;
+    publish(&b, &Descriptor { endpoint: "b.example.org:80".into(), weight: 2 }, &paths_of("b"))?;
+    publish(&c, &Descriptor { endpoint: "c.example.org:80".into(), weight: 4 }, &paths_of("c"))?;
     let view = caches.wait_for(|caches| caches.len() == 3).await?;
     print_routes(&view, &filters.current());
 
@@ -106,6 +112,15 @@ async fn main() -> Result<(), Error> {
     let mut old = a.watch_key(DESCRIPTOR, |text| serde_json::from_str::<OldDescriptor>(text));
     let old_view = old.wait_for(|caches| caches.len() == 3).await?;
     println!("  cache a reads all {} descriptors", old_view.len());
+
+    println!("\nCache a stores one more path:");
+    let mut paths = paths_of("a");
+    paths.push("/new.png".into());
+    let changed = filter::publish(&a, &paths)?;
+    let updated = filters.wait_for(|filters| filter::may_store(filters, "a", "/new.png")).await?;
+    let parts = updated.iter().filter(|part| part.owner.node_id == "a").count();
+    println!("  it has sent {changed} of the {parts} keys of its filter again");
+    print_routes(&view, &updated);
 
     println!("\nCache b publishes an invalid descriptor, which hides only that cache:");
     b.set(DESCRIPTOR, r#"{"address": "b.example.org:80"}"#)?;

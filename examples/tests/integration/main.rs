@@ -1,5 +1,7 @@
 //! Tests of the examples.
 
+#[cfg(feature = "testing")]
+mod cache_routing;
 #[cfg(feature = "tcp")]
 mod custom_framing;
 #[cfg(unix)]
