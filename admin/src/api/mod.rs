@@ -25,18 +25,6 @@
 //! If one of these routes fails, the body of its response is an [`Error`]. With status 429 or 503,
 //! the header `Retry-After` says when to try again, except for the probes. Ignore unknown fields:
 //! later versions may add some. Times are in UTC, such as `2026-12-17T08:30:00.250Z`.
-//!
-//! # Buttons on the live page
-//!
-//! A server that can control the nodes, such as the demo, may add two routes. The live page then
-//! shows a button for each [`Action`] of a node. It requests them only if its own address has a
-//! token, such as `http://127.0.0.1:7281/#token=2f1c…`, and sends it as a bearer token in the
-//! `Authorization` header.
-//!
-//! | route | response |
-//! | --- | --- |
-//! | `GET /demo/actions` | [`Actions`] that are possible now |
-//! | `POST /demo/actions/{node_id}/{action}` | [`Actions`] that are possible afterwards |
 
 mod broadcast;
 mod condition;
@@ -407,21 +395,6 @@ pub struct Traffic {
     /// Up to ten current transfers, stalled ones first. Not kept in the history.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub transfers: Vec<Transfer>,
-}
-
-/// The possible actions for each node, in the order of the buttons.
-pub type Actions = BTreeMap<String, Vec<Action>>;
-
-/// An action on a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-pub struct Action {
-    /// Its name in the route, such as `cut_off`.
-    pub action: String,
-    /// The button's text, such as `Cut off`.
-    pub label: String,
-    /// What it does, in a sentence.
-    pub title: String,
 }
 
 /// The result of a write to the member's own keys.

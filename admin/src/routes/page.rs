@@ -10,13 +10,12 @@ use axum::response::IntoResponse;
 use crate::error_response::ErrorResponse;
 
 /// The page's JavaScript modules, in the order in which they run. They share one scope there.
-const MODULES: [&str; 15] = [
+const MODULES: [&str; 14] = [
     include_str!("page/api.js"),
     include_str!("page/dom.js"),
     include_str!("page/cluster.js"),
     include_str!("page/words.js"),
     include_str!("page/filter.js"),
-    include_str!("page/actions.js"),
     include_str!("page/keys.js"),
     include_str!("page/row.js"),
     include_str!("page/list.js"),

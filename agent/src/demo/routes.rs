@@ -1,7 +1,4 @@
-//! The routes behind the page's controls. They exist only in the demo.
-//!
-//! Those under `/demo/actions` are described in `chitchat_admin::api`. The others serve only the
-//! demo's own page, and change with it.
+//! The routes behind the page's controls. They exist only in the demo, and change with its page.
 
 use std::sync::Arc;
 
@@ -11,14 +8,12 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use chitchat_admin::api;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
 use super::cluster::{Action, Cluster};
 use super::messages::Request;
 use super::overview::Overview;
-use super::process::Condition;
 use super::settings::{EMBEDDED, MEMBERS, NAMES, STRANGER};
 use super::story::Story;
 use crate::exit::Failure;
@@ -26,7 +21,6 @@ use crate::output::Style;
 
 pub(super) fn router(cluster: Cluster, story: Story) -> Router {
     Router::new()
-        .route("/demo/actions", get(list))
         .route("/demo/actions/{node_id}/{action}", post(press))
         .route("/demo/overview", get(overview))
         .route("/demo/commands", post(command))
@@ -100,40 +94,10 @@ fn find(name: &str, names: &[&str]) -> Result<usize, ErrorResponse> {
     })
 }
 
-impl Action {
-    fn describe(self) -> api::Action {
-        let (action, label, title) = match self {
-            Self::Kill => ("kill", "Kill", "Kill its process: its port closes"),
-            Self::Pause => ("pause", "Pause", "Suspend its process, as on an overloaded machine"),
-            Self::CutOff => ("cut_off", "Cut off", "Drop all its traffic: it falls silent"),
-            Self::Leave => ("leave", "Leave", "Make it tell its peers, and exit"),
-            Self::BringBack => ("bring_back", "Bring back", "Restart, resume and reconnect it"),
-        };
-        api::Action { action: action.into(), label: label.into(), title: title.into() }
-    }
-}
-
-/// The possible actions for each node.
-fn actions(cluster: &mut Cluster) -> api::Actions {
-    let mut of = |node| {
-        let possible: &[Action] = match cluster.condition(node) {
-            Condition::Running => &[Action::Kill, Action::Pause, Action::CutOff, Action::Leave],
-            Condition::Paused | Condition::CutOff => &[Action::Kill, Action::BringBack],
-            Condition::Killed | Condition::Leaving | Condition::Left => &[Action::BringBack],
-        };
-        possible.iter().map(|action| action.describe()).collect()
-    };
-    (0..EMBEDDED).map(|node| (NAMES[node].to_owned(), of(node))).collect()
-}
-
-async fn list(State(demo): State<Demo>) -> Json<api::Actions> {
-    Json(actions(&mut *demo.cluster.lock().await))
-}
-
 async fn press(
     State(demo): State<Demo>,
     Path((name, action)): Path<(String, Action)>,
-) -> Result<Json<api::Actions>, ErrorResponse> {
+) -> Result<StatusCode, ErrorResponse> {
     let node = find(&name, &NAMES[..EMBEDDED])?;
     let done = match action {
         Action::Kill => "you killed it",
@@ -145,7 +109,7 @@ async fn press(
     let mut cluster = demo.cluster.lock().await;
     demo.say(&format!("{name}: {done}"));
     cluster.act(node, action).await?;
-    Ok(Json(actions(&mut cluster)))
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn overview(State(demo): State<Demo>) -> Json<Overview> {

@@ -159,7 +159,7 @@ fn the_demo_runs_on_a_host_without_ipv6() {
 fn a_killed_demo_leaves_nothing_behind_even_if_all_nodes_are_paused() {
     let mut demo = Demo::start();
     for number in 1..=5 {
-        demo.call(&format!("POST /demo/actions/node-{number}/pause"), &Value::Null, 200);
+        demo.call(&format!("POST /demo/actions/node-{number}/pause"), &Value::Null, 204);
     }
     assert!(demo.folder.exists());
     demo.process.kill();
@@ -180,7 +180,6 @@ fn routes_check_their_input_and_need_the_token() {
         assert!(demo.call("POST /demo/commands", &body, status)["error"].is_string());
     }
     demo.call("POST /demo/actions/node-6/kill", &Value::Null, 404);
-    assert_eq!(demo.call("GET /demo/actions", &Value::Null, 200)["node-5"][0]["action"], "kill");
     let large = write("node-1", "large");
     demo.call("POST /demo/commands", &large, 204);
     block_until("the value arrives", || {

@@ -142,7 +142,7 @@ async fn the_keyboard_is_enough_and_typed_text_stays_text() {
     visit.open(&visit.run::<String>("return document.querySelector('header a').href").await).await;
     visit.until_text("#verdict", "All 6 nodes are alive").await;
     visit.until_text("#list", "role=storage").await;
-    visit.until_count("form, .actions button", 0).await;
+    visit.until_count("form, #list button", 0).await;
 
     // Without the token, a visitor sees nothing of the cluster.
     visit.open(&visit.demo.url).await;

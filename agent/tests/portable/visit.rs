@@ -80,6 +80,16 @@ impl Visit {
         self.browser.click(selector).await;
     }
 
+    pub(crate) async fn double_click(&self, selector: &str) {
+        let centre = format!(
+            "const box = document.querySelector('{selector}').getBoundingClientRect();
+            return [box.x + box.width / 2, box.y + box.height / 2]"
+        );
+        let centre = self.run(&centre).await;
+        self.click_at(centre, 1).await;
+        self.click_at(centre, 2).await;
+    }
+
     pub(crate) async fn fill(&self, selector: &str, text: &str) {
         self.run::<()>(&format!("document.querySelector('{selector}').value = ''")).await;
         self.send_keys(selector, text).await;

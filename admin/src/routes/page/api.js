@@ -50,7 +50,6 @@
 /** @typedef {Record<Counter, number> & { at: string }} Traffic */
 /** @typedef {{ at: string, level: string, node_id?: string, text: string }} TimelineEntry */
 /** @typedef {{ level: string, reason: string, remedy: string, details?: string }} Problem */
-/** @typedef {{ action: string, label: string, title: string }} Action */
 
 /** For requests that are repeated every second. */
 const REQUEST_TIMEOUT = 5_000;

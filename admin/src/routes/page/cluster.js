@@ -177,7 +177,7 @@ export function markDisconnected() {
 const newestFirst = (a, b) => Date.parse(b.at) - Date.parse(a.at);
 
 /** @param {TimelineEntry} entry */
-export function addToTimeline(entry) {
+function addToTimeline(entry) {
   const same = timeline.filter(other => other.node_id === entry.node_id);
   if (same.length >= MAX_OF_NODE) timeline = timeline.filter(other => other !== same.at(-1));
   timeline = [entry, ...timeline].sort(newestFirst).slice(0, MAX_EVENTS);

@@ -1,8 +1,7 @@
 // The list of nodes, with its filter and keyboard controls. Only the visible rows exist.
 
 /** @import { ClusterNode, State } from './cluster.js' */
-import { actions } from './actions.js';
-import { compare, names, nodes, stateOf } from './cluster.js';
+import { compare, nodes, stateOf } from './cluster.js';
 import { openDetails, panel } from './details.js';
 import { byId, paint, text } from './dom.js';
 import { matchesFilter, mayNeedHiddenKeys, setFilter } from './filter.js';
@@ -29,8 +28,7 @@ export function arrange() {
   order = [...nodes.values()].filter(
     node => (!only || stateOf(node) === only) && matchesFilter(node),
   );
-  // A row with buttons must stay under the pointer.
-  order.sort(actions.size ? (a, b) => names.compare(a.node_id, b.node_id) : compare);
+  order.sort(compare);
   const total = nodes.size;
   text(
     byId('shown'),

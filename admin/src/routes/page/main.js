@@ -1,7 +1,6 @@
 // Follows the server's events. Each updates the state immediately, but the page is painted at most
 // once per frame, and only where it changed. So a thousand nodes cost no more than the visible rows.
 
-import { refreshActions } from './actions.js';
 import { base, STALLED_AFTER } from './api.js';
 import {
   connected,
@@ -28,10 +27,7 @@ let source = null;
 /** When the stream was requested. */
 let requestedAt = 0;
 
-const membersChanged = () => {
-  paint(arrange, headline, trust, details);
-  refreshActions();
-};
+const membersChanged = () => paint(arrange, headline, trust, details);
 const rowChanged = () => paint(isFiltered() ? arrange : rows);
 
 /** @type {Record<string, () => void>} By the type of the event. */
@@ -84,4 +80,3 @@ setInterval(() => {
 }, 1_000);
 
 connect();
-refreshActions();

@@ -1,7 +1,6 @@
 // One node in the list.
 
 /** @import { ClusterNode } from './cluster.js' */
-import { actionButton, actions } from './actions.js';
 import { fraction, onTcp, RANKS, self, silent, stateOf } from './cluster.js';
 import { openDetails } from './details.js';
 import { make } from './dom.js';
@@ -26,22 +25,21 @@ export function newRow(id) {
   const mark = make('span', 'mark');
   const more = make('small', 'more muted');
   const keys = make('div', 'keys');
-  const buttons = make('div', 'actions');
-  const cells = [title, more, keys, buttons, silence];
+  const cells = [title, more, keys, silence];
   for (const cell of cells) cell.setAttribute('role', 'gridcell');
 
   const element = make('div', 'row', mark, ...cells);
   element.id = `node-${id}`;
   element.setAttribute('role', 'row');
-  element.onclick = event => {
+  element.onclick = () => {
     const selection = getSelection();
     const endsSelection = selection?.type === 'Range' && element.contains(selection.anchorNode);
-    if (!endsSelection && !event.composedPath().includes(buttons)) openDetails(id);
+    if (!endsSelection) openDetails(id);
   };
 
   /** @type {Record<string, unknown>} */
   const shown = {};
-  return { element, bar, mark, own, tcp, state, more, keys, buttons, fill, words, shown };
+  return { element, bar, mark, own, tcp, state, more, keys, fill, words, shown };
 }
 
 /**
@@ -69,7 +67,6 @@ export function showRow(row, node, { at, top, width }) {
     isMatch: keys.matchCount > 0,
     silence: node.node_id === self || state === 'left' ? -1 : silence.toFixed(2),
     heard: heartbeatText(node),
-    actions: JSON.stringify(actions.get(node.node_id) ?? []),
   };
   /** @param {keyof typeof next} name */
   const changed = name => row.shown[name] !== next[name];
@@ -90,12 +87,8 @@ export function showRow(row, node, { at, top, width }) {
     row.fill.style.setProperty('--silence', String(next.silence));
   }
   if (changed('heard')) row.words.textContent = next.heard;
-  if (changed('actions'))
-    row.buttons.replaceChildren(
-      ...(actions.get(node.node_id) ?? []).map(action => actionButton(node.node_id, action)),
-    );
   // Last, because the other parts determine how many keys fit.
-  const hasOtherRoom = changed('width') || changed('more') || changed('actions');
+  const hasOtherRoom = changed('width') || changed('more');
   if (changed('keys') || hasOtherRoom) showKeys(row.keys, keys);
   row.shown = next;
 }

@@ -116,48 +116,6 @@ pub(crate) fn certified(mut node: Value, days: u64, cas: &[(&str, &str)]) -> Val
     node
 }
 
-/// Something that can be done to nodes, as in a demo.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_shows_buttons_only_with_the_token() {
-    let Some(browser) = crate::browser::chromium::Browser::start().await else { return };
-    let button =
-        |action: &str, label: &str| json!({ "action": action, "label": label, "title": "" });
-    let before = json!({ "b": [button("kill", "Kill"), button("cut_off", "Cut off")] });
-    let after = json!({ "b": [button("bring_back", "Bring back")] });
-    let authorised = |headers: &axum::http::HeaderMap| headers["authorization"] == "Bearer s3cret";
-    let list = async move |headers: axum::http::HeaderMap| {
-        assert!(authorised(&headers));
-        Json(before)
-    };
-    let act = async move |path: axum::extract::Path<(String, String)>, headers| {
-        assert!(authorised(&headers));
-        assert_eq!(path.0, ("b".to_owned(), "cut_off".to_owned()));
-        Json(after)
-    };
-    let routes = Router::new()
-        .route("/demo/actions", get(list))
-        .route("/demo/actions/{node_id}/{action}", axum::routing::post(act));
-    let harness = Harness::open(routes).await;
-    harness.begin(&[node("a", "10.0.0.1", "x"), node("b", "10.0.0.2", "x")], json!([]));
-    browser.open(&format!("http://{}/#token=s3cret", harness.addr)).await;
-    browser.until("document.querySelectorAll('#node-b .actions button').length === 2").await;
-    assert_eq!(browser.text("#node-a .actions").await, "");
-    // Its second half must not reach the button that has appeared by then.
-    browser.double_click("#node-b .actions button:last-child").await;
-    browser.until("document.querySelector('#node-b .actions').innerText === 'Bring back'").await;
-
-    // The row stays under the pointer when its node dies.
-    let top = "return document.getElementById('node-b').getBoundingClientRect().top";
-    let at_rest = "document.getAnimations().length === 0";
-    browser.until(at_rest).await;
-    let before: f64 = browser.run(top).await;
-    harness.say(json!({ "type": "status", "node_id": "b", "status": "dead", "since": at(0) }));
-    browser.until_verdict("b is dead").await;
-    browser.until(at_rest).await;
-    assert_eq!(browser.run::<f64>(top).await, before);
-    browser.end(&[]).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_that_overtakes_a_join_is_no_complaint() {
     if skips_in_quick_run() {

@@ -119,16 +119,6 @@ impl Session {
         }
     }
 
-    pub(crate) async fn double_click(&self, selector: &str) {
-        let centre = format!(
-            "const box = document.querySelector('{selector}').getBoundingClientRect();
-            return [box.x + box.width / 2, box.y + box.height / 2]"
-        );
-        let centre = self.run(&centre).await;
-        self.click_at(centre, 1).await;
-        self.click_at(centre, 2).await;
-    }
-
     pub(crate) async fn send_keys(&self, selector: &str, keys: &str) {
         self.to_element(selector, Method::POST, "value", json!({ "text": keys })).await;
     }
