@@ -97,6 +97,9 @@ pub struct Node {
     /// is alive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The kind of that reason, for programs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<StatusCause>,
     /// Its advertised addresses.
     #[cfg_attr(test, schema(value_type = Vec<String>))]
     pub addrs: Vec<SocketAddr>,
@@ -162,6 +165,25 @@ pub enum Status {
     /// stopped gossiping.
     Duplicate,
     /// A status unknown to this version of the library.
+    #[serde(other)]
+    Other,
+}
+
+/// Why a member is not alive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StatusCause {
+    /// It has left gracefully.
+    Left,
+    /// Its host has reported that its port is closed.
+    PortClosed,
+    /// Its heartbeats have stopped arriving.
+    Silent,
+    /// Another process has the same node id.
+    Duplicate,
+    /// A cause unknown to this version of the library.
     #[serde(other)]
     Other,
 }
@@ -273,6 +295,9 @@ pub enum WatchEvent {
         /// The reason, as in [`Node::reason`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
+        /// The kind of that reason, for programs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cause: Option<StatusCause>,
     },
     /// A member's advertised addresses changed.
     Addresses {

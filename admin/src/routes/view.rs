@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::access::Access;
-use crate::api::{self, Status};
+use crate::api::{self, Status, StatusCause};
 use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
 use crate::health::{Checkup, listed};
 use crate::routes::json_parts::{self, Parts};
@@ -110,6 +110,7 @@ impl View {
             status: state.status().into(),
             since: state.status_since(),
             reason: reason(state, health),
+            cause: cause(state, health),
             addrs: state.advertise_addrs().to_vec(),
             transport: None,
             certificate: certificate(state),
@@ -137,21 +138,28 @@ pub(crate) fn certificate(state: &NodeState) -> Option<api::Certificate> {
     })
 }
 
-/// Why a member has its status.
-pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<String> {
+/// Why a member is not alive.
+pub(crate) fn cause(state: &NodeState, health: Option<NodeHealth>) -> Option<StatusCause> {
+    let has_left = health.is_some_and(|health| health.has_left);
+    let is_port_closed = health.is_some_and(|health| health.port_closed);
     match state.status() {
-        NodeStatus::Alive => None,
-        // The page looks for the words of these.
-        NodeStatus::Left => Some("left gracefully".to_owned()),
-        NodeStatus::ScheduledForDeletion if health.is_some_and(|health| health.has_left) => {
-            Some("left gracefully".to_owned())
+        NodeStatus::Left => Some(StatusCause::Left),
+        NodeStatus::ScheduledForDeletion if has_left => Some(StatusCause::Left),
+        NodeStatus::Dead | NodeStatus::ScheduledForDeletion if is_port_closed => {
+            Some(StatusCause::PortClosed)
         }
-        NodeStatus::Dead | NodeStatus::ScheduledForDeletion
-            if health.is_some_and(|health| health.port_closed) =>
-        {
-            Some("its port is closed".to_owned())
-        }
-        NodeStatus::Dead | NodeStatus::ScheduledForDeletion => Some(health.map_or_else(
+        NodeStatus::Dead | NodeStatus::ScheduledForDeletion => Some(StatusCause::Silent),
+        NodeStatus::Duplicate => Some(StatusCause::Duplicate),
+        _ => None,
+    }
+}
+
+/// The [`cause`] in words.
+pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<String> {
+    match cause(state, health)? {
+        StatusCause::Left => Some("left gracefully".to_owned()),
+        StatusCause::PortClosed => Some("its port is closed".to_owned()),
+        StatusCause::Silent => Some(health.map_or_else(
             || "heartbeat timeout".to_owned(),
             |health| {
                 let since = state.status_since().elapsed().unwrap_or_default();
@@ -166,11 +174,11 @@ pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<St
                 format!("no heartbeat within the {} tolerated", Brief(tolerated))
             },
         )),
-        NodeStatus::Duplicate => Some(
+        StatusCause::Duplicate => Some(
             "duplicate node id: this process has stopped gossiping; give every node a unique id"
                 .to_owned(),
         ),
-        _ => None,
+        StatusCause::Other => None,
     }
 }
 

@@ -27,7 +27,7 @@ use crate::error_response::ErrorResponse;
 use crate::routes::json_parts::{Parts, concat, string, text, whole};
 use crate::routes::monitor::{Position, Records};
 use crate::routes::query::{KeyFilter, Parameters};
-use crate::routes::view::{View, certificate, reason};
+use crate::routes::view::{View, cause, certificate, reason};
 
 /// Maximum number of queued events per client.
 const QUEUE_LEN: usize = 16;
@@ -239,11 +239,13 @@ impl Watcher {
             | Event::Duplicate { id }
             | Event::ScheduledForDeletion { id } => {
                 let state = after.node(&id.node_id)?;
+                let health = self.view.health_of(state);
                 WatchEvent::Status {
                     node_id: node_id(id.clone()),
                     status: state.status().into(),
                     since: state.status_since(),
-                    reason: reason(state, self.view.health_of(state)),
+                    reason: reason(state, health),
+                    cause: cause(state, health),
                 }
             }
             _ => return None,

@@ -68,8 +68,8 @@ export const fraction = health => health.silence_ms / Math.max(1, health.tolerat
  * @param {ClusterNode} node
  * @returns {State}
  */
-export function stateOf({ node_id, status, reason }) {
-  if (status === 'scheduled_for_deletion') return reason === 'left gracefully' ? 'left' : 'dead';
+export function stateOf({ node_id, status, cause }) {
+  if (status === 'scheduled_for_deletion') return cause === 'left' ? 'left' : 'dead';
   const health = silent.get(node_id);
   return status === 'alive' && health && fraction(health) > NEARLY_DEAD ? 'silent' : status;
 }
@@ -107,10 +107,10 @@ const UPDATES = {
   joined(node) {
     nodes.set(node.node_id, toNode(node));
   },
-  status({ node_id, status, since, reason }) {
+  status({ node_id, status, since, reason, cause }) {
     // A node that is scheduled for deletion has been dead, or has left, since the earlier time.
     const time = status === 'scheduled_for_deletion' ? {} : { since, lastHeartbeatAt: undefined };
-    Object.assign(nodes.get(node_id) ?? {}, { status, reason }, time);
+    Object.assign(nodes.get(node_id) ?? {}, { status, reason, cause }, time);
   },
   addresses({ node_id, addrs }) {
     Object.assign(nodes.get(node_id) ?? {}, { addrs });

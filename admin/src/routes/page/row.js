@@ -103,5 +103,5 @@ function heartbeatText(node) {
   if (node.node_id === self) return '';
   if (state === 'alive') return 'on time';
   if (state !== 'dead') return '';
-  return node.reason?.startsWith('its port is closed') ? 'port closed' : 'overdue';
+  return node.cause === 'port_closed' ? 'port closed' : 'overdue';
 }

@@ -89,7 +89,8 @@ fn trouble() -> (Vec<Value>, Value) {
     let mut nodes: Vec<Value> = names.iter().enumerate().map(member).collect();
     let silent = "no heartbeat within the 3.1 s tolerated";
     let crashed = "its port is closed";
-    for (n, ago, reason) in [(3, 252, silent), (7, 17, crashed)] {
+    for (n, ago, reason, cause) in [(3, 252, silent, "silent"), (7, 17, crashed, "port_closed")] {
+        nodes[n]["cause"] = json!(cause);
         nodes[n]["status"] = json!("dead");
         nodes[n]["since"] = json!(at(ago));
         nodes[n]["reason"] = json!(reason);

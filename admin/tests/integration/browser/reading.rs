@@ -30,6 +30,7 @@ async fn a_realistic_cluster_can_be_read() {
     times_count_only_while_the_page_is_live(&browser).await;
     the_panel_of_a_removed_node_requests_nothing(&browser).await;
     special_names_and_single_nodes_are_put_into_words(&browser).await;
+    the_wording_of_a_reason_does_not_matter(&browser).await;
     // Each harness closes its stream at the end of its step.
     browser.end(&["/v1/watch"]).await;
 }
@@ -266,4 +267,17 @@ async fn special_names_and_single_nodes_are_put_into_words(browser: &Browser) {
         assert!(text.contains(expected), "#{id}: {text}");
     }
     assert_eq!(browser.text("#details-state").await, "left gracefully 10 min ago");
+}
+
+async fn the_wording_of_a_reason_does_not_matter(browser: &Browser) {
+    let members = ["a", "b", "c"].map(|name| node(name, "10.0.0.1", "x"));
+    let harness = visit(browser, members.into()).await;
+    for (name, cause) in [("b", "left"), ("c", "port_closed")] {
+        let mut event = status(name, "scheduled_for_deletion", 0, "in other words");
+        event["cause"] = json!(cause);
+        harness.say(event);
+    }
+
+    until_text(browser, "#node-b.left", "left gracefully").await;
+    until_text(browser, "#node-c.dead .silence", "port closed").await;
 }

@@ -10,7 +10,7 @@ use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
 use chitchat::tls::{ClusterCa, TlsConfig, TlsMaterial};
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::api::{Level, Node, Status, WatchEvent};
+use chitchat_admin::api::{Level, Node, Status, StatusCause, WatchEvent};
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::soon;
@@ -106,9 +106,11 @@ async fn a_watcher_gets_the_present_state_and_then_every_change() {
 
     b.abort().await;
     let event = client.next().await;
-    let Some(WatchEvent::Status { node_id, status: Status::Dead, reason, .. }) = &event else {
+    let Some(WatchEvent::Status { node_id, status: Status::Dead, reason, cause, .. }) = &event
+    else {
         panic!("{event:?}");
     };
+    assert_eq!(*cause, Some(StatusCause::Silent));
     let reason = reason.as_deref().unwrap_or_default();
     assert!(node_id == "b" && reason.contains("tolerated"), "{reason}");
     let _b = spawn(&network, "10.0.0.2", "b", &[("role", "y")]).await;
