@@ -8,7 +8,7 @@ import { getJson, messageOf } from './api.js';
 /**
  * @typedef {object} Derived
  * @property {Map<string, string>} keys not an object, in which names like `__proto__` are special
- * @property {boolean} hasHiddenKeys
+ * @property {number} hiddenKeyCount when the node was described, because no event changes it
  * @property {number} [lastHeartbeatAt] on the browser's clock, if `since` is of no use
  */
 
@@ -151,12 +151,12 @@ const UPDATES = {
  * @param {Member} member
  * @returns {ClusterNode}
  */
-function toNode(member) {
+export function toNode(member) {
   const { status, health, key_count } = member;
   const keys = new Map(Object.entries(member.keys));
   const isScheduled = status === 'scheduled_for_deletion';
   const lastHeartbeatAt = isScheduled && health ? Date.now() - health.silence_ms : undefined;
-  return { ...member, keys, hasHiddenKeys: key_count > keys.size, lastHeartbeatAt };
+  return { ...member, keys, hiddenKeyCount: key_count - keys.size, lastHeartbeatAt };
 }
 
 /** @param {{ type: string }} event */

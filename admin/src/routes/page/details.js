@@ -1,9 +1,9 @@
 // The panel with the details of one node.
 
-/** @import { Certificate, Health, Member } from './api.js' */
+/** @import { Certificate, Health } from './api.js' */
 /** @import { ClusterNode } from './cluster.js' */
 import { getJson, messageOf, STALLED_AFTER } from './api.js';
-import { connected, nodes, stateOf, timeline, watching } from './cluster.js';
+import { connected, nodes, stateOf, timeline, toNode, watching } from './cluster.js';
 import { byId, describe, keyed, make, paint, text } from './dom.js';
 import { matchingKeys } from './filter.js';
 import { select } from './list.js';
@@ -29,7 +29,7 @@ const VALUE_START = 12;
 const MAX_LISTED = 20;
 
 export const panel = /** @type {HTMLDialogElement} */ (byId('details'));
-/** @type {{ id: string, member?: Member, error?: string, isLoading?: boolean } | null} */
+/** @type {{ id: string, member?: ClusterNode, error?: string, isLoading?: boolean } | null} */
 let opened = null;
 
 /** @param {string} id */
@@ -58,7 +58,7 @@ export async function refreshDetails() {
   requested.isLoading = true;
   try {
     const path = `/v1/nodes/${encodeURIComponent(requested.id)}?wait=false`;
-    requested.member = await getJson(path, STALLED_AFTER);
+    requested.member = toNode(await getJson(path, STALLED_AFTER));
     requested.error = '';
   } catch (error) {
     requested.error = messageOf(error);
@@ -87,14 +87,13 @@ export function details() {
   const lines = events.map(entry => [clock(entry.at), entry.text]);
   describe(byId('own-events'), lines.length ? lines : [['nothing', `since ${clock(watching)}`]]);
 
-  const member = opened.member ?? node;
+  const member = node && (opened.member ?? node);
   byId('keys-heading').hidden = !member;
-  if (!member) return;
-  describe(byId('about'), facts(member));
-  describe(byId('own-keys'), keyLines(member), renderValue);
+  describe(byId('about'), member ? facts(member) : []);
+  describe(byId('own-keys'), member ? keyLines(member) : [], renderValue);
 }
 
-/** @param {Omit<Member, 'keys'>} member */
+/** @param {ClusterNode} member */
 function facts({ addrs, transport, generation_id, health, transfer, max_version, certificate }) {
   const protocol =
     transport === 'tcp-tls' ? 'TLS over TCP, because QUIC does not reach it' : 'QUIC';
@@ -131,12 +130,11 @@ function certificateFacts(certificate) {
   ];
 }
 
-/** @param {Member | ClusterNode} member */
-function keyLines({ keys, key_count }) {
-  const lines = keys instanceof Map ? [...keys] : Object.entries(keys);
-  const hidden = key_count - lines.length;
+/** @param {ClusterNode} member */
+function keyLines({ keys, hiddenKeyCount }) {
+  const lines = [...keys];
   const advice = 'not shown here; add them to `show` in the settings of the server';
-  if (hidden > 0) lines.push([plural(hidden, 'key'), advice]);
+  if (hiddenKeyCount > 0) lines.push([plural(hiddenKeyCount, 'key'), advice]);
   return lines.length ? lines : [['none', '']];
 }
 

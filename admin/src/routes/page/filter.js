@@ -66,7 +66,9 @@ export function mayNeedHiddenKeys() {
   const all = [...nodes.values()];
   const isUnknown = (/** @type {Condition} */ { key }) => !all.some(node => node.keys.has(key));
   const findsNothing = () => isFiltered() && !all.some(matchesFilter);
-  return all.some(node => node.hasHiddenKeys) && (conditions.some(isUnknown) || findsNothing());
+  return (
+    all.some(node => node.hiddenKeyCount > 0) && (conditions.some(isUnknown) || findsNothing())
+  );
 }
 
 /**

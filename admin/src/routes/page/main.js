@@ -32,7 +32,7 @@ const rowChanged = () => paint(isFiltered() ? arrange : rows);
 
 /** @type {Record<string, () => void>} By the type of the event. */
 const REACTIONS = {
-  snapshot_end: () => paint(arrange, headline, topBar, trust),
+  snapshot_end: () => paint(arrange, headline, topBar, trust, details),
   joined: membersChanged,
   status: membersChanged,
   removed: membersChanged,

@@ -7,7 +7,7 @@ use chitchat_test_support::size::skips_in_quick_run;
 use tokio::net::TcpListener;
 
 use crate::browser::chromium::Browser;
-use crate::browser::process::{Process, spawn};
+use crate::browser::process::{ERRORS_OF_A_KILL, Process, spawn};
 use crate::browser::webdriver::{ENTER, ESCAPE};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,12 +94,5 @@ async fn the_page_shows_a_lost_connection_and_recovers_from_it() {
     let _c = Process::start("c", addr);
     browser.until("document.querySelector('#node-c:not(.dead)')").await;
     browser.until("document.getElementById('link').textContent === 'live'").await;
-    // The error depends on how far a request had got when its server was killed.
-    let of_the_kill = [
-        "ERR_CONNECTION_REFUSED",
-        "ERR_CONNECTION_RESET",
-        "ERR_EMPTY_RESPONSE",
-        "ERR_INCOMPLETE_CHUNKED_ENCODING",
-    ];
-    browser.end(&of_the_kill).await;
+    browser.end(&ERRORS_OF_A_KILL).await;
 }

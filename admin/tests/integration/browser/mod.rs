@@ -7,6 +7,7 @@
 
 mod chromium;
 mod cluster;
+mod details;
 mod errors;
 mod harness;
 mod headline;

@@ -23,6 +23,14 @@ const PAGE: &str = "CHITCHAT_TEST_PAGE";
 const STARTED: &str = "started: ";
 const INTERVAL: Duration = Duration::from_millis(100);
 
+/// What a browser logs, depending on how far a request had got when its server was killed.
+pub(crate) const ERRORS_OF_A_KILL: [&str; 4] = [
+    "ERR_CONNECTION_REFUSED",
+    "ERR_CONNECTION_RESET",
+    "ERR_EMPTY_RESPONSE",
+    "ERR_INCOMPLETE_CHUNKED_ENCODING",
+];
+
 /// Starts a node of the test cluster, with values that must be escaped.
 pub(crate) async fn spawn(node_id: &str, seed: Option<SocketAddr>) -> ChitchatHandle {
     spawn_at("127.0.0.1:0", node_id, seed, TOLERANT_PHI).await
