@@ -275,6 +275,9 @@ pub enum WatchEvent {
         self_node_id: String,
         /// The number of members.
         node_count: usize,
+        /// Whether the server shows only the keys that it is configured to show.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        hides_keys: bool,
     },
     /// A member in the snapshot.
     Node(Node),

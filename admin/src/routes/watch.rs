@@ -181,6 +181,7 @@ impl Watcher {
             cluster_id: snapshot.cluster_id().to_owned(),
             self_node_id: snapshot.self_id().node_id.to_string(),
             node_count: snapshot.len(),
+            hides_keys: !self.view.access.shows_all(),
         };
         let nodes = snapshot.nodes().cloned();
         let nodes = nodes.map(|state| self.view.describe(&state, &self.keys, WatchEvent::Node));

@@ -24,6 +24,8 @@ const NEARLY_DEAD = 0.7;
 export let cluster = '';
 export let self = '';
 export let connected = false;
+/** Whether the server shows only certain keys. It reports no changes of the others. */
+export let hidesKeys = false;
 /** @type {Map<string, ClusterNode>} */
 export let nodes = new Map();
 /** @type {Map<string, ClusterNode>} An incomplete snapshot. */
@@ -96,6 +98,7 @@ const UPDATES = {
     incoming = new Map();
     cluster = event.cluster_id;
     self = event.self_node_id;
+    hidesKeys = event.hides_keys ?? false;
   },
   node(node) {
     incoming.set(node.node_id, toNode(node));

@@ -1,7 +1,7 @@
 // Selects nodes and keys by the text of the filter.
 
 /** @import { ClusterNode } from './cluster.js' */
-import { nodes, stateOf } from './cluster.js';
+import { hidesKeys, nodes, stateOf } from './cluster.js';
 
 /** @typedef {{ key: string, value: string, isNegated: boolean }} Condition */
 
@@ -13,23 +13,25 @@ let searchWords = [];
 export const isFiltered = () => conditions.length + searchWords.length > 0;
 
 /**
- * Terms are separated by spaces, except within double quotes.
+ * Terms are separated by spaces. Within double quotes, spaces and `=` are just text.
  * @param {string} input
  */
 export function setFilter(input) {
   conditions = [];
   searchWords = [];
-  for (const [quoted] of input.matchAll(/(?:[^\s"]|"[^"]*"?)+/g)) {
-    const term = quoted.replaceAll('"', '');
-    const condition = /^(.*?)(!?)=(.*)$/s.exec(term);
+  for (const [term] of input.matchAll(/(?:[^\s"]|"[^"]*"?)+/g)) {
+    const condition = /^((?:[^"=]|"[^"]*")*?)(!?)=(.*)$/s.exec(term);
     if (condition) {
-      const [, key, negation, value] = condition;
+      const [, key, negation, value] = condition.map(unquote);
       conditions.push({ key, value, isNegated: negation === '!' });
     } else {
-      searchWords.push(term.toLowerCase());
+      searchWords.push(unquote(term).toLowerCase());
     }
   }
 }
+
+/** @param {string} term */
+const unquote = term => term.replaceAll('"', '');
 
 /** @param {ClusterNode} node */
 export function matchesFilter(node) {
@@ -54,11 +56,22 @@ export function matchingKeys(node) {
     count:
       conditions.filter(({ key }) => key === pair[0]).length +
       words.filter(word => pairContains(pair, word)).length,
+    exactness: exactness(pair, words),
   }));
   return matches
     .filter(({ count }) => count > 0)
-    .sort((a, b) => b.count - a.count)
+    .sort((a, b) => b.count - a.count || b.exactness - a.exactness)
     .map(({ pair }) => pair);
+}
+
+/**
+ * A word that is the whole key counts most, then one that is the whole value.
+ * @param {string[]} pair
+ * @param {string[]} words
+ */
+function exactness([key, value], words) {
+  if (words.includes(key.toLowerCase())) return 2;
+  return words.includes(value.toLowerCase()) ? 1 : 0;
 }
 
 /** Whether keys that the server hides could change the result. */
@@ -66,9 +79,7 @@ export function mayNeedHiddenKeys() {
   const all = [...nodes.values()];
   const isUnknown = (/** @type {Condition} */ { key }) => !all.some(node => node.keys.has(key));
   const findsNothing = () => isFiltered() && !all.some(matchesFilter);
-  return (
-    all.some(node => node.hiddenKeyCount > 0) && (conditions.some(isUnknown) || findsNothing())
-  );
+  return hidesKeys && (conditions.some(isUnknown) || findsNothing());
 }
 
 /**

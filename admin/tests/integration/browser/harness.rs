@@ -74,7 +74,7 @@ impl Harness {
     pub(crate) fn begin(&self, nodes: &[Value], timeline: Value) {
         self.say(json!({
             "type": "snapshot", "cluster_id": "prod", "self_node_id": nodes[0]["node_id"],
-            "node_count": nodes.len(),
+            "node_count": nodes.len(), "hides_keys": true,
         }));
         for node in nodes {
             let mut event = node.clone();

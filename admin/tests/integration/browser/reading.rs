@@ -1,9 +1,12 @@
 //! Everything that matters can be read and found, also on a phone or with the keyboard alone.
 
+use chitchat_admin::{Access, router_with, serve};
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use crate::browser::chromium::Browser;
 use crate::browser::harness::{Harness, at, certified, node, traffic};
+use crate::browser::process::spawn;
 use crate::browser::quickwit::{BUSY, members, task, visit};
 use crate::browser::webdriver::{ENTER, ESCAPE};
 
@@ -25,6 +28,8 @@ async fn a_realistic_cluster_can_be_read() {
     long_names_and_keys_are_whole(&browser).await;
     one_key_among_thousands_is_found_and_read(&browser).await;
     a_condition_selects_the_same_nodes_as_the_command(&browser).await;
+    an_exact_match_comes_first(&browser).await;
+    a_key_that_may_be_hidden_gets_a_hint(&browser).await;
     a_second_search_opens_its_result(&browser).await;
     selection_focus_and_panel_stay(&browser).await;
     times_count_only_while_the_page_is_live(&browser).await;
@@ -122,7 +127,6 @@ async fn one_key_among_thousands_is_found_and_read(browser: &Browser) {
 async fn a_condition_selects_the_same_nodes_as_the_command(browser: &Browser) {
     let mut members = members();
     members[5]["keys"]["note"] = json!("zone=eu-1 is Full");
-    members[5]["key_count"] = json!(6);
     let _harness = visit(browser, members).await;
 
     for (filter, count) in [
@@ -132,14 +136,59 @@ async fn a_condition_selects_the_same_nodes_as_the_command(browser: &Browser) {
         ("zone=eu-1 searcher", 2),
         ("one=eu-1", 0),
         (r#"note="zone=eu-1 is Full""#, 1),
+        (r#""zone=eu-1 is""#, 1),
+        (r#""zone=eu-1 is"#, 1),
+        (r#""zone"=eu-1"#, 3),
         ("note!=x zone=eu-10", 3),
     ] {
         search(browser, filter).await;
         let shown = "document.getElementById('shown').textContent";
         browser.until(&format!("{shown} === '{count} of 35 nodes'")).await;
-        // That node has a hidden key, which may be the one that was meant.
+        // A hidden key may be the one that was meant.
         let names_hidden_keys = !browser.text("#hidden-keys").await.is_empty();
         assert_eq!(names_hidden_keys, count == 0, "{filter}");
+    }
+}
+
+async fn an_exact_match_comes_first(browser: &Browser) {
+    let mut own = node("a", "10.0.0.1", "leader");
+    for number in 0..40 {
+        own["keys"][format!("index/{number}/leader")] = json!("b");
+    }
+    own["keys"]["leader"] = json!("YWJjZA==");
+    let _harness = visit(browser, vec![own]).await;
+    let matches = "return [...document.querySelectorAll('.keys .match')].map(it => it.textContent)";
+
+    for (filter, best) in [
+        ("leader", ["leader=YWJjZA==", "role=leader"].as_slice()),
+        (r#""YWJjZA==""#, &["leader=YWJjZA=="]),
+    ] {
+        search(browser, filter).await;
+        next_frame(browser).await;
+        let shown: Vec<String> = browser.run(matches).await;
+        assert_eq!(Vec::from_iter(shown.iter().take(2)), best, "{filter}");
+    }
+}
+
+async fn a_key_that_may_be_hidden_gets_a_hint(browser: &Browser) {
+    for (access, has_hint) in
+        [(Access::default().show(["role", "note"]), true), (Access::full(), false)]
+    {
+        let own = spawn("a", None).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let addr = listener.local_addr().expect("an address");
+        tokio::spawn(serve(listener, router_with(own.clone(), access), std::future::pending()));
+        browser.open(&format!("http://{addr}/")).await;
+        browser.until("document.querySelector('.row')").await;
+
+        own.set("zone", "eu-1").expect("it is set");
+        for filter in ["zone!=eu-1", "rack!=1"] {
+            search(browser, filter).await;
+            assert_eq!(!browser.text("#hidden-keys").await.is_empty(), has_hint, "{filter}");
+        }
+
+        browser.open("about:blank").await;
+        own.shutdown().await.expect("it stops");
     }
 }
 
