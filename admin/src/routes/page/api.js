@@ -67,4 +67,14 @@ export async function getJson(path, timeout = REQUEST_TIMEOUT) {
 }
 
 /** @param {unknown} error */
-export const messageOf = error => (error instanceof Error ? error.message : String(error));
+export const isTimeout = error => error instanceof Error && error.name === 'TimeoutError';
+
+/**
+ * A page cannot tell whether a request has waited for the server, or for a free connection.
+ * @param {unknown} error
+ */
+export function messageOf(error) {
+  if (isTimeout(error))
+    return 'timed out; if six tabs show this page, close one, because they use up the browser’s connections to this server';
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,7 +1,7 @@
 // What the server has reported. Other modules only read it.
 
 /** @import { Health, Member, Problem, TimelineEntry, Traffic, Transfer } from './api.js' */
-import { getJson, messageOf } from './api.js';
+import { getJson, isTimeout, messageOf } from './api.js';
 
 /** @typedef {'alive' | 'silent' | 'dead' | 'left' | 'duplicate'} State */
 
@@ -209,6 +209,6 @@ export async function refreshCondition(timeout) {
     return true;
   } catch (error) {
     conditionError = messageOf(error);
-    return !(error instanceof Error && error.name === 'TimeoutError');
+    return !isTimeout(error);
   }
 }

@@ -101,27 +101,37 @@ export function describe(list, pairs, render = value => value) {
   patch(list, items);
 }
 
+/** Milliseconds. A hidden tab gets no frames, but its title and icon can be seen. */
+const MAX_WAIT_FOR_FRAME = 250;
+
 /** @type {Set<() => void>} */
 const dueParts = new Set();
-let isFrameRequested = false;
+/** @type {{ frame: number, timer: number } | null} */
+let nextPaint = null;
 
 /**
  * Updates parts of the page in the next frame. A part may ask for further ones in the same frame.
  * @param {(() => void)[]} parts
  */
 export function paint(...parts) {
-  if (!isFrameRequested) requestAnimationFrame(paintDueParts);
-  isFrameRequested = true;
+  nextPaint ??= {
+    frame: requestAnimationFrame(paintDueParts),
+    timer: setTimeout(paintDueParts, MAX_WAIT_FOR_FRAME),
+  };
   for (const part of parts) dueParts.add(part);
 }
 
 function paintDueParts() {
+  if (!nextPaint) return;
+  cancelAnimationFrame(nextPaint.frame);
+  clearTimeout(nextPaint.timer);
+
   try {
     for (const part of dueParts) {
       dueParts.delete(part);
       part();
     }
   } finally {
-    isFrameRequested = false;
+    nextPaint = null;
   }
 }

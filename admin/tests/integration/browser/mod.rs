@@ -17,5 +17,6 @@ mod markup;
 mod process;
 mod quickwit;
 mod reading;
+mod tabs;
 mod trust;
 mod webdriver;

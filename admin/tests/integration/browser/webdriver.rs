@@ -70,6 +70,32 @@ impl Session {
         self.post("url", json!({ "url": url })).await;
     }
 
+    /// Opens an empty tab, which gets all further commands.
+    pub(crate) async fn new_tab(&self) {
+        let tab = self.post("window/new", json!({ "type": "tab" })).await;
+        self.post("window", json!({ "handle": tab["handle"] })).await;
+    }
+
+    /// Closes the current tab. Further commands go to another one that shows the same address.
+    pub(crate) async fn close_tab(&self) {
+        let url: String = self.run("return location.href").await;
+        let path = format!("{}/window", self.path);
+        let others = send(self.port, Method::DELETE, &path, &json!({})).await.expect("it closes");
+
+        for handle in others.as_array().expect("a list") {
+            self.post("window", json!({ "handle": handle })).await;
+            if self.run::<String>("return location.href").await == url {
+                return;
+            }
+        }
+        panic!("no other tab shows {url}");
+    }
+
+    /// Covers the current tab with an empty one. Further commands still go to the hidden tab.
+    pub(crate) async fn hide_tab(&self) {
+        self.send_to_browser("Target.createTarget", json!({ "url": "about:blank" })).await;
+    }
+
     /// Runs the body of a function, and returns its result.
     pub(crate) async fn run<T: DeserializeOwned>(&self, script: &str) -> T {
         self.try_run(script).await.unwrap_or_else(|error| panic!("{script}: {error}"))
