@@ -50,7 +50,15 @@
 /** @typedef {'bytes_sent' | 'bytes_received' | 'messages_sent' | 'messages_received'} Counter */
 /** @typedef {Record<Counter, number> & { at: string }} Traffic */
 /** @typedef {{ at: string, level: string, node_id?: string, text: string }} TimelineEntry */
-/** @typedef {{ level: string, reason: string, remedy: string, details?: string }} Problem */
+
+/**
+ * @typedef {object} Problem
+ * @property {string} kind
+ * @property {string} level
+ * @property {string} reason
+ * @property {string} remedy
+ * @property {string} [details]
+ */
 
 /** For requests that are repeated every second. */
 const REQUEST_TIMEOUT = 5_000;

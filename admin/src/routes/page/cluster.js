@@ -48,6 +48,8 @@ export let problems = [];
 export let conditionError = '';
 /** @type {Set<string>} Peers that the `auto` transport reaches over TCP. */
 export let onTcp = new Set();
+/** @type {{ from: number, until: number } | null} Of this node's certificate, or of its CA. */
+export let validity = null;
 /** When the last event arrived. */
 export let heard = Date.now();
 /** Of the server's clock. */
@@ -186,13 +188,17 @@ function addToTimeline(entry) {
   timeline = [entry, ...timeline].sort(newestFirst).slice(0, MAX_EVENTS);
 }
 
-/** Polled, because the stream does not report connections. */
-export async function refreshTransports() {
+/** Polled, because the stream reports neither connections nor the lifetime of a certificate. */
+export async function refreshStats() {
   try {
-    const transports = (await getJson('/v1/stats')).transport.peer_transports ?? {};
+    const { transport } = await getJson('/v1/stats');
+    const { credentials_valid_from: from, credentials_expire_at: until } = transport;
+    validity = until ? { from: from * 1000, until: until * 1000 } : null;
+
+    const transports = transport.peer_transports ?? {};
     onTcp = new Set(Object.keys(transports).filter(id => transports[id] === 'tcp-tls'));
   } catch {
-    /* Keep the marks until the next request. */
+    /* Keep both until the next request. */
   }
 }
 

@@ -9,11 +9,13 @@ import {
   connected,
   heard,
   nodes,
+  now,
   problems,
   RANKS,
   self,
   stateOf,
   transfers,
+  validity,
 } from './cluster.js';
 import { link } from './details.js';
 import { byId, keyed, make, patch, text } from './dom.js';
@@ -22,6 +24,8 @@ import { capital, plural, span, statusAndReason } from './words.js';
 
 /** Dead nodes that are named under the headline. */
 const MAX_MISSING = 3;
+/** In milliseconds. */
+const WEEK = 7 * 86_400_000;
 
 export function topBar() {
   text(byId('cluster'), cluster || 'chitchat');
@@ -73,10 +77,27 @@ function showCounts(counts) {
 
 /** @param {string} verdict */
 function showProblems(verdict) {
-  const advice = problems.map(problem => problemText(problem, verdict));
+  const advice = [...problems, ...overdueRenewal()].map(problem => problemText(problem, verdict));
   if (conditionError)
     advice.push(`The request for /v1/condition failed (${conditionError}). Retrying.`);
   patch(byId('problems'), connected ? advice.map(words => make('li', '', words)) : []);
+}
+
+/**
+ * Warns from the same time on as `doctor`: see `renewal_margin` in chitchat-tls.
+ * @returns {Problem[]}
+ */
+function overdueRenewal() {
+  if (!validity || problems.some(problem => problem.kind === 'expired')) return [];
+
+  const lifetime = validity.until - validity.from;
+  const margin = Math.min(Math.max(0.08 * lifetime, WEEK), 4 * WEEK, lifetime / 4);
+  const left = validity.until - now();
+  if (left >= margin) return [];
+
+  const end = left > 0 ? `expires in ${span(left)}` : 'has expired';
+  const reason = `this node's certificate or its CA ${end}`;
+  return [{ kind: 'expiring', level: 'warning', reason, remedy: 'renew it' }];
 }
 
 /** @param {ClusterNode[]} missing */
@@ -119,6 +140,7 @@ function judge(counts, missing, members) {
     return ['warning', `The state of ${transfers[0].owner} has stopped arriving`];
   if (members === 1 && transfers.length) return ['warning', 'This node is joining'];
   if (members === 1) return ['warning', 'This node is alone'];
-  if (problems.length) return ['warning', capital(problems[0].reason)];
+  const [warning] = [...problems, ...overdueRenewal()];
+  if (warning) return ['warning', capital(warning.reason)];
   return ['good', `All ${members} nodes are alive`];
 }

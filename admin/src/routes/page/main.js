@@ -7,7 +7,7 @@ import {
   heard,
   markDisconnected,
   refreshCondition,
-  refreshTransports,
+  refreshStats,
   update,
 } from './cluster.js';
 import { details, refreshDetails } from './details.js';
@@ -45,14 +45,15 @@ const REACTIONS = {
   vitals() {
     paint(arrange, headline, rejections, showTransfers, chart, trust, showTimeline);
     refreshCondition().then(() => paint(headline));
-    refreshTransports().then(() => paint(rows));
+    refreshStats().then(() => paint(rows, headline));
     refreshDetails();
   },
 };
 
 async function connect() {
   // First, so that the headline is never green by mistake.
-  if (!(await refreshCondition(STALLED_AFTER))) return connectionLost();
+  const [hasResponded] = await Promise.all([refreshCondition(STALLED_AFTER), refreshStats()]);
+  if (!hasResponded) return connectionLost();
   source?.close();
   requestedAt = Date.now();
   source = new EventSource(`${base}/v1/watch?monitor=true`);

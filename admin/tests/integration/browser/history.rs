@@ -1,10 +1,10 @@
 //! The page says what has happened to real nodes, also a long time later.
 
 use std::net::SocketAddr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::quic::QuicTransport;
-use chitchat::tls::{TlsConfig, generate_secret};
+use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig, generate_secret};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::{router, serve};
@@ -16,6 +16,7 @@ use tokio::time::{pause, resume, sleep};
 use crate::browser::chromium::Browser;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(86_400);
 const GRACE_PERIOD: Duration = Duration::from_secs(20 * 60);
 
 /// In one browser, because each is expensive.
@@ -25,6 +26,7 @@ async fn the_page_says_what_has_happened() {
     a_restart_invents_no_events(&browser).await;
     a_crash_is_a_failure_for_the_whole_grace_period(&browser).await;
     a_rejection_names_the_peer_and_ends_when_that_connects(&browser).await;
+    an_expiry_is_a_warning_when_it_is_one_for_the_doctor(&browser).await;
     browser.end(&[]).await;
 }
 
@@ -113,7 +115,7 @@ async fn a_crash_is_a_failure_for_the_whole_grace_period(browser: &Browser) {
 
 async fn over_quic(
     name: &str,
-    secret: &TlsConfig,
+    tls: &TlsConfig,
     addr: SocketAddr,
     seed: Option<SocketAddr>,
 ) -> ChitchatHandle {
@@ -125,7 +127,7 @@ async fn over_quic(
         .gossip_interval(INTERVAL)
         .phi_threshold(detecting_phi(INTERVAL))
         .build();
-    let transport = QuicTransport::new(secret.clone());
+    let transport = QuicTransport::new(tls.clone());
     chitchat::spawn(config.expect("a configuration"), transport).await.expect("a node")
 }
 
@@ -157,6 +159,27 @@ async fn a_rejection_names_the_peer_and_ends_when_that_connects(browser: &Browse
     let problems: Vec<String> = browser.run(problems).await;
     assert!(!problems.contains(&"rejected".to_owned()), "{problems:?}");
     stop(browser, [a]).await;
+}
+
+async fn an_expiry_is_a_warning_when_it_is_one_for_the_doctor(browser: &Browser) {
+    let ca = ClusterCa::generate("test").expect("a CA");
+    let issue = |options| ca.issue_with(options).expect("issued").tls_config().expect("valid");
+
+    for (lifetime, left, is_overdue) in
+        [(365, 29, false), (365, 27, true), (90, 8, false), (30, 6, true), (6, 2, false)]
+    {
+        // A bit more, because the page rounds down.
+        let end = SystemTime::now() + DAY * left + 60 * MINUTE;
+        let tls = issue(IssueOptions::new("a").validity(end - DAY * lifetime, end));
+        let addr = reserved_addr();
+        let a = over_quic("a", &tls, addr, None).await;
+        let b = over_quic("b", &issue(IssueOptions::new("b")), reserved_addr(), Some(addr)).await;
+
+        browser.open(&page_of(&a).await).await;
+        let warning = format!("This node's certificate or its CA expires in {left} days");
+        browser.until_verdict(if is_overdue { &warning } else { "All 2 nodes are alive" }).await;
+        stop(browser, [a, b]).await;
+    }
 }
 
 /// Leaves the page first, which would otherwise log errors.
