@@ -360,6 +360,9 @@ pub enum WatchEvent {
     Vitals {
         /// Live members that have been silent for more than half of the tolerated time.
         silent: BTreeMap<String, Health>,
+        /// For up to 100 members whose handshakes are being rejected, who rejects them and why.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        rejections: BTreeMap<String, String>,
         /// The current counters.
         traffic: Traffic,
     },

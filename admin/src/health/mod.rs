@@ -32,7 +32,7 @@ pub(crate) struct Checkup {
     pub(crate) writer: Arc<Writer>,
     store: Option<Arc<dyn KeyStore>>,
     since: Instant,
-    rejections: Arc<Rejections>,
+    pub(crate) rejections: Arc<Rejections>,
     caught_up: AtomicBool,
 }
 

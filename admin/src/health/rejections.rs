@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use chitchat::__internal::{has_untrusted_member_at, restart_on_panic};
@@ -134,19 +134,38 @@ impl Rejections {
         last.filter(|(at, _)| at.elapsed() < LIFETIME).map(|(_, addr)| addr)
     }
 
-    /// The latest rejection of each cause that is not over.
-    pub(crate) fn recent(&self) -> Vec<(Cause, String)> {
+    /// The rejections that are not over.
+    fn current(&self) -> MutexGuard<'_, BTreeMap<Subject, (Instant, String)>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|(_, peer), (at, _)| {
             let age = at.elapsed();
             let is_over = |peer| self.was_heard_within(peer, age) || self.is_former_seed(peer);
             age < LIFETIME && !peer.as_ref().is_some_and(is_over)
         });
+        last
+    }
 
+    /// The latest rejection of each cause that is not over.
+    pub(crate) fn recent(&self) -> Vec<(Cause, String)> {
+        let last = self.current();
         let mut recent: Vec<_> = last.iter().collect();
         recent.sort_by_key(|((cause, _), (at, _))| (*cause, Reverse(*at)));
         recent.dedup_by_key(|((cause, _), _)| *cause);
         recent.into_iter().map(|((cause, _), (_, details))| (*cause, details.clone())).collect()
+    }
+
+    /// Why handshakes with members fail, by their node ids.
+    pub(crate) fn of_members(&self) -> BTreeMap<String, String> {
+        let snapshot = self.node.snapshot();
+        let describe = |((cause, peer), (_, details)): (&Subject, &(Instant, String))| {
+            let member = match peer.as_ref()? {
+                Peer::Member(node_id) => snapshot.node(node_id),
+                Peer::At(addr) => snapshot.nodes().find(|it| it.advertise_addrs().contains(addr)),
+            };
+            let verb = if *cause == Cause::ByPeer { "rejects this node" } else { "rejected" };
+            Some((member?.id().node_id.to_string(), format!("{verb} at {details}")))
+        };
+        self.current().iter().filter_map(describe).collect()
     }
 
     fn was_heard_within(&self, peer: &Peer, time: Duration) -> bool {

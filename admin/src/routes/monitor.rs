@@ -26,6 +26,8 @@ const MAX_ENTRIES: usize = 300;
 const MAX_OF_CAUSE: usize = 30;
 /// Maximum number of transfers in a tick. A joining node may have one for each member.
 const MAX_TRANSFERS: usize = 10;
+/// Maximum number of rejected members in a tick. A node with a wrong secret rejects all of them.
+const MAX_REJECTIONS: usize = 100;
 /// A notice with the same text is recorded at most once in this time.
 const REPEATED_AFTER: Duration = Duration::from_secs(600);
 
@@ -141,7 +143,12 @@ impl Records {
         true
     }
 
-    fn tick(&mut self, silent: BTreeMap<String, Health>, traffic: Traffic) {
+    fn tick(
+        &mut self,
+        silent: BTreeMap<String, Health>,
+        rejections: BTreeMap<String, String>,
+        traffic: Traffic,
+    ) {
         let now = Instant::now();
         if self.sample_due <= now {
             self.sample_due = now + SAMPLE_INTERVAL;
@@ -149,7 +156,7 @@ impl Records {
             self.traffic.drain(..self.traffic.len().saturating_sub(MAX_TRAFFIC));
         }
         self.ticks += 1;
-        self.vitals = Some(WatchEvent::Vitals { silent, traffic });
+        self.vitals = Some(WatchEvent::Vitals { silent, rejections, traffic });
     }
 }
 
@@ -219,8 +226,10 @@ pub(crate) async fn run(view: Weak<View>) {
 fn record_tick(view: &View) -> Instant {
     let has_clients = view.records.receiver_count() > 0;
     let silent = if has_clients { silent(view) } else { BTreeMap::new() };
+    let rejections =
+        view.checkup.rejections.of_members().into_iter().take(MAX_REJECTIONS).collect();
     let traffic = traffic(view);
-    view.records.send_modify(|records| records.tick(silent, traffic));
+    view.records.send_modify(|records| records.tick(silent, rejections, traffic));
 
     let sample_due = view.records.borrow().sample_due;
     if has_clients { Instant::now() + TICK } else { sample_due }

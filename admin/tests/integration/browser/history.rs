@@ -148,6 +148,17 @@ async fn a_rejection_names_the_peer_and_ends_when_that_connects(browser: &Browse
     browser.until(&rejection).await;
     let rejection: String = browser.run(&format!("return {rejection}")).await;
     assert!(rejection.starts_with("rejected b at 127.0.0.1: "), "{rejection}");
+    browser.run::<()>("document.getElementById('node-b').click()").await;
+    for (part, pattern) in [
+        ("#missing", "/rejected at .*wrong secret/"),
+        ("#node-b .more", "/^rejected at .*wrong secret/"),
+        ("#node-b .silence", "/^rejected$/"),
+        ("#details-state", "/^dead .*wrong secret/"),
+    ] {
+        browser
+            .until(&format!("{pattern}.test(document.querySelector('{part}').textContent)"))
+            .await;
+    }
 
     b.shutdown().await.expect("it stops");
     let b = over_quic("b", &right, addr_of_b, Some(addr_of_a)).await;
