@@ -92,6 +92,10 @@ async fn a_write_that_was_lost_with_its_node_is_not_awaited(visit: &Visit) {
 }
 
 async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
+    visit.fill("#key", "indexer.task:otel-logs-v0_7:ingest-source:shard-17").await;
+    visit.write("node-2", "ready").await;
+    visit.until_shown_by(&ALL, "node-2", "indexer.t…ard-17=ready").await;
+    visit.until_text("#caption", "indexer.t…ard-17=ready").await;
     visit.fill("#key", "grpc_addr").await;
     visit.write("node-1", "10.42.17.3:7281").await;
     visit.until_shown_by(&ALL, "node-1", "grpc_addr").await;
@@ -103,7 +107,7 @@ async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
             element.getBoundingClientRect().right > element.parentNode.getBoundingClientRect().right;
         return [
             ...[...document.querySelectorAll('html, h3, input, button')].filter(overflows),
-            ...[...document.querySelectorAll('.node-1 bdi:first-child')].filter(sticksOut),
+            ...[...document.querySelectorAll(':is(.node-1, .node-2) bdi:first-child')].filter(sticksOut),
         ].map(element => element.id || element.textContent)";
     let caption_is_in_view = "return ['controls', 'node-6'].every(id => {
         document.getElementById(id).scrollIntoView();

@@ -12,6 +12,8 @@ import {
 
 /** In characters, so that the caption fits its box. */
 const MAX_QUOTE_LENGTH = 48;
+/** A longer key loses its middle, so that its value stays in sight. In characters. */
+const LONG_KEY = { start: 9, end: 6 };
 /** From this many bytes on, a value shows as its first characters and its size. */
 const LARGE_VALUE = { bytes: 10_000, characters: 4 };
 
@@ -46,6 +48,15 @@ function valueText({ value, value_len }) {
 /** @param {Entry} entry */
 export function entryText(entry) {
   return entry.key === null ? `“${valueText(entry)}”` : `${entry.key}=${valueText(entry)}`;
+}
+
+/** @param {Entry} entry */
+export function briefEntryText(entry) {
+  const letters = [...(entry.key ?? '')];
+  if (letters.length <= LONG_KEY.start + 1 + LONG_KEY.end) return entryText(entry);
+
+  const key = [...letters.slice(0, LONG_KEY.start), '…', ...letters.slice(-LONG_KEY.end)].join('');
+  return entryText({ ...entry, key });
 }
 
 /** @param {Overview} overview */
@@ -147,7 +158,7 @@ function aboutNetwork(overview) {
  */
 function aboutWrite(write, overview) {
   const { nodes, is_split } = overview;
-  const letters = [...entryText(write)];
+  const letters = [...briefEntryText(write)];
   const quote =
     letters.slice(0, MAX_QUOTE_LENGTH).join('') + (letters.length > MAX_QUOTE_LENGTH ? '…' : '');
   // Isolated, so that right-to-left text cannot reorder the sentence.
