@@ -87,9 +87,11 @@ pub(super) struct Entry {
     pub(super) value_len: usize,
     /// When the node wrote or first read it.
     pub(super) seen_at_ms: f64,
-    /// Whether the node has written it since its start.
+    /// Whether the node has written it since its start. The demo adds the node's earlier broadcasts.
     pub(super) written_here: bool,
-    /// From the write to its arrival. The demo adds this, if the owner still reports the entry.
+    /// When its owner wrote it. The demo adds this, unless a restart has erased the owner's key.
+    pub(super) written_at_ms: Option<f64>,
+    /// From the write to its arrival. The demo adds this too.
     pub(super) delay_ms: Option<f64>,
 }
 

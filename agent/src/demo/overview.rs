@@ -54,20 +54,32 @@ impl Stranger {
 /// When entries reached the ended processes of each node. A restarted node fetches them again, which
 /// says nothing about how fast they spread.
 #[derive(Default)]
-pub(super) struct FirstArrivals(HashMap<&'static str, HashMap<String, f64>>);
+pub(super) struct FirstArrivals {
+    seen_at: HashMap<&'static str, HashMap<String, f64>>,
+    /// When those processes sent their broadcasts, which outlive them.
+    sent_at: HashMap<String, f64>,
+}
 
 impl FirstArrivals {
     /// Keeps the times in the last view of a process.
     pub(super) fn record(&mut self, name: &'static str, view: &View) {
-        let seen_at = self.0.entry(name).or_default();
+        let seen_at = self.seen_at.entry(name).or_default();
         for entry in view.entries() {
             seen_at.entry(entry.id.clone()).or_insert(entry.seen_at_ms);
         }
+
+        let sent = view.broadcasts.iter().filter(|entry| entry.written_here);
+        self.sent_at.extend(sent.map(|entry| (entry.id.clone(), entry.seen_at_ms)));
     }
 
     pub(super) fn restore(&self, nodes: &mut [Node]) {
         for node in nodes {
-            let Some(seen_at) = self.0.get(node.name) else { continue };
+            for entry in &mut node.view.broadcasts {
+                entry.written_at_ms = self.sent_at.get(&entry.id).copied();
+                entry.written_here |= entry.written_at_ms.is_some() && entry.owner == node.name;
+            }
+
+            let Some(seen_at) = self.seen_at.get(node.name) else { continue };
             for entry in node.view.entries_mut() {
                 entry.seen_at_ms = seen_at.get(&entry.id).copied().unwrap_or(entry.seen_at_ms);
             }
@@ -103,8 +115,9 @@ fn add_delays(nodes: &mut [Node]) {
         .map(|entry| (entry.id.clone(), entry.seen_at_ms))
         .collect();
     for entry in nodes.iter_mut().flat_map(|node| node.view.entries_mut()) {
+        entry.written_at_ms = entry.written_at_ms.or(written_at.get(&entry.id).copied());
         // The owner may notice a write through its socket later than a peer does.
-        entry.delay_ms = written_at.get(&entry.id).map(|at| (entry.seen_at_ms - at).max(0.0));
+        entry.delay_ms = entry.written_at_ms.map(|at| (entry.seen_at_ms - at).max(0.0));
     }
 }
 

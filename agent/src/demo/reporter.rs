@@ -133,6 +133,7 @@ impl Reporter {
             value: shorten(&broadcast.text),
             value_len: broadcast.text.len(),
             written_here: broadcast.sender == self.node.id(),
+            written_at_ms: None,
             delay_ms: None,
         };
         let sent_at_ms = now_ms() - broadcast.age.as_secs_f64() * 1e3;
@@ -185,6 +186,7 @@ impl Reporter {
                 value: shorten(value.value()?),
                 value_len: value.value()?.len(),
                 written_here: is_own && value.version() > self.initial_version,
+                written_at_ms: None,
                 delay_ms: None,
             })
         });

@@ -12,6 +12,7 @@ async fn the_page_follows_each_action() {
     a_double_click_is_one_action(&visit).await;
     all_cards_highlight_the_same_broadcast(&visit).await;
     a_write_that_was_lost_with_its_node_is_not_awaited(&visit).await;
+    a_broadcast_stays_the_latest_write_when_its_sender_restarts(&visit).await;
     names_keys_and_the_caption_can_be_read(&visit).await;
     #[cfg(unix)]
     {
@@ -89,6 +90,28 @@ async fn a_write_that_was_lost_with_its_node_is_not_awaited(visit: &Visit) {
         visit.press("Restart", node).await;
     }
     visit.until_all_agree().await;
+}
+
+async fn a_broadcast_stays_the_latest_write_when_its_sender_restarts(visit: &Visit) {
+    visit.write("node-3", "earlier").await;
+    visit.until_shown_by(&ALL, "node-3", "task=earlier").await;
+    visit.click("#disc-node-5").await;
+    visit.fill("#text", "outlives").await;
+    visit.send_keys("#text", ENTER).await;
+    visit.until_shown_by(&ALL, "broadcast", "outlives").await;
+    let record_highlights = "window.highlighted = new Set();
+        const card = document.getElementById('node-6');
+        new MutationObserver(() => highlighted.add(card.querySelector('.latest bdi')?.textContent))
+            .observe(card, { subtree: true, attributes: true })";
+    visit.run::<()>(record_highlights).await;
+
+    visit.press("Kill", "node-5").await;
+    visit.until_text("#caption", "5 nodes see it as dead").await;
+    visit.press("Restart", "node-5").await;
+    visit.until_all_agree().await;
+    visit.until_text("#disc-node-5", "sent it").await;
+
+    assert_eq!(visit.run::<Vec<String>>("return [...highlighted]").await, ["“outlives”"]);
 }
 
 async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {

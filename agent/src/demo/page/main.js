@@ -4,7 +4,7 @@
 import { Card } from './cards.js';
 import { byId, show } from './dom.js';
 import { Graph } from './graph.js';
-import { latestWrite } from './overview.js';
+import { latestWrite, writtenAt } from './overview.js';
 import { caption, familiesText, protocolsText, verdict } from './words.js';
 
 /** The nodes measure all delays themselves, so this does not affect them. */
@@ -186,7 +186,7 @@ function paint(overview, action) {
 
   // Writes also come from the command, and from other tabs.
   action.shownAtMs ??= overview.now_ms;
-  if (latest && latest.seen_at_ms > action.shownAtMs) {
+  if (writtenAt(latest) > action.shownAtMs) {
     show(captionLine, caption(overview, 'write', false), '');
   } else if (action.error) {
     show(captionLine, `Not done: ${action.error}.`, 'bad');

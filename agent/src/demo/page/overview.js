@@ -41,6 +41,7 @@
  * @property {number} value_len
  * @property {number} seen_at_ms
  * @property {boolean} written_here
+ * @property {number | null} written_at_ms
  * @property {number | null} delay_ms
  */
 
@@ -94,12 +95,20 @@ function entries(node) {
 }
 
 /**
- * The newest key or broadcast of any node.
+ * The newest key or broadcast of any node: its owner's copy, if there is one.
  * @param {Overview} overview
  */
-export function latestWrite(overview) {
-  const writes = overview.nodes.flatMap(entries).filter(entry => entry.written_here);
-  return writes.sort((a, b) => a.seen_at_ms - b.seen_at_ms).at(-1);
+export function latestWrite({ nodes }) {
+  // A sender that has restarted lacks its broadcasts until it gets them back.
+  const received = nodes.filter(isResponsive).flatMap(node => node.view.broadcasts);
+  const written = nodes.flatMap(entries).filter(entry => entry.written_here);
+  const writes = [...received, ...written].filter(entry => entry.written_at_ms !== null);
+  return writes.sort((a, b) => writtenAt(a) - writtenAt(b)).at(-1);
+}
+
+/** @param {Entry | undefined} write */
+export function writtenAt(write) {
+  return write?.written_at_ms ?? 0;
 }
 
 /**
@@ -108,7 +117,7 @@ export function latestWrite(overview) {
  * @param {Entry | undefined} write
  */
 export function isSpreading({ nodes }, write) {
-  return nodes.some(node => node.name === write?.owner && isResponsive(node));
+  return nodes.some(node => isResponsive(node) && copyOf(node, write)?.written_here);
 }
 
 /**
