@@ -110,6 +110,7 @@ async fn a_broadcast_stays_the_latest_write_when_its_sender_restarts(visit: &Vis
     visit.press("Restart", "node-5").await;
     visit.until_all_agree().await;
     visit.until_text("#disc-node-5", "sent it").await;
+    visit.until_text("#caption", "a restart erases the keys").await;
 
     assert_eq!(visit.run::<Vec<String>>("return [...highlighted]").await, ["“outlives”"]);
 }

@@ -103,6 +103,8 @@ async fn on_a_phone_each_fault_looks_different_and_nothing_moves() {
         visit.press(undo, "node-1").await;
         let state = if action == "Cut off" { "connected" } else { "running" };
         visit.until_text("#caption", &format!("node-1 is {state} again")).await;
+        let mentions_keys = visit.text("#caption").await.contains("erases the keys");
+        assert_eq!(mentions_keys, ["Kill", "Leave"].contains(&action), "{action}");
         visit.until_all_agree().await;
     }
     for node in &ALL[..5] {

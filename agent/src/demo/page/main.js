@@ -1,6 +1,6 @@
 // Sends the visitor's actions to the demo, and keeps the picture up to date.
 
-/** @import { Overview } from './overview.js' */
+/** @import { Condition, Overview } from './overview.js' */
 import { Card } from './cards.js';
 import { byId, show } from './dom.js';
 import { Graph } from './graph.js';
@@ -29,7 +29,7 @@ const captionLine = byId('caption', HTMLElement);
  * @typedef {object} Action
  * @property {string} subject
  * @property {string} [error]
- * @property {boolean} [wasCutOff]
+ * @property {Condition} [before] the condition of the node that it is about
  * @property {number} [shownAtMs] the time of the first overview after it
  */
 
@@ -73,10 +73,9 @@ async function act(subject, path, body) {
   actionCount += 1;
   const number = actionCount;
   const node = shownOverview?.nodes.find(({ name }) => name === subject);
-  const wasCutOff = node?.condition === 'cut_off';
   const error = await request(path, body).then(() => '', messageOf);
   // Responses can overtake each other.
-  if (error || number === actionCount) lastAction = { subject, error, wasCutOff };
+  if (error || number === actionCount) lastAction = { subject, error, before: node?.condition };
   return !error;
 }
 
@@ -187,11 +186,11 @@ function paint(overview, action) {
   // Writes also come from the command, and from other tabs.
   action.shownAtMs ??= overview.now_ms;
   if (writtenAt(latest) > action.shownAtMs) {
-    show(captionLine, caption(overview, 'write', false), '');
+    show(captionLine, caption(overview, 'write'), '');
   } else if (action.error) {
     show(captionLine, `Not done: ${action.error}.`, 'bad');
   } else {
-    show(captionLine, caption(overview, action.subject, action.wasCutOff ?? false), '');
+    show(captionLine, caption(overview, action.subject, action.before), '');
   }
 }
 

@@ -27,6 +27,16 @@ const CONDITIONS = {
   left: 'has left the cluster',
 };
 
+const RESTARTED = 'is running again. By design, a restart erases the keys written on it';
+
+/** @type {Partial<Record<Condition, string>>} For a running node, by its condition before. */
+const RETURNS = {
+  cut_off: 'is connected again',
+  killed: RESTARTED,
+  leaving: RESTARTED,
+  left: RESTARTED,
+};
+
 /** @param {number} milliseconds */
 function duration(milliseconds) {
   if (milliseconds < 0.1) return '<0.1 ms';
@@ -116,11 +126,11 @@ export function verdict(overview) {
  * What has come of the visitor's last action.
  * @param {Overview} overview
  * @param {string} subject `write`, `network`, `udp`, `stranger`, or the name of a node
- * @param {boolean} wasCutOff whether that node was cut off before the action
+ * @param {Condition} [before] the condition of that node before the action
  */
-export function caption(overview, subject, wasCutOff) {
+export function caption(overview, subject, before) {
   const node = overview.nodes.find(({ name }) => name === subject);
-  if (node) return aboutNode(node, overview.nodes, wasCutOff);
+  if (node) return aboutNode(node, overview.nodes, before);
   if (subject === 'stranger' && overview.stranger) return aboutStranger(overview.stranger);
   if (subject === 'network') return aboutNetwork(overview);
   if (subject === 'udp') return aboutUdp(overview);
@@ -179,10 +189,10 @@ function aboutWrite(write, overview) {
 /**
  * @param {ClusterNode} node
  * @param {ClusterNode[]} nodes
- * @param {boolean} wasCutOff
+ * @param {Condition} [before]
  */
-function aboutNode({ name, condition }, nodes, wasCutOff) {
-  const state = wasCutOff && condition === 'running' ? 'is connected again' : CONDITIONS[condition];
+function aboutNode({ name, condition }, nodes, before) {
+  const state = (condition === 'running' && before && RETURNS[before]) || CONDITIONS[condition];
   const peers = nodes.filter(peer => peer.name !== name && isResponsive(peer));
   const statuses = peers.map(peer => peer.view.members[name]?.status ?? 'unknown');
   const opinions = [...new Set(statuses)].sort().map(status => {
