@@ -6,8 +6,8 @@
 //! | `GET`, `PUT /local/KEY` | reads or writes on this node, so nothing is forwarded twice |
 //! | `PUT /handover/KEY/VERSION` | takes over a value from the key's previous owner |
 //!
-//! There are no replicas, so a crash loses the node's values. A join or a leave loses none, but a
-//! read can miss a value, or get an older one, while its key is moving.
+//! There are no replicas, so a crash loses the node's values. A join loses none, and neither does
+//! a leave while another node is ready. While a key moves, a read can miss it or get an older value.
 
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind};
