@@ -15,7 +15,7 @@ static EXITS_ON_SIGNAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(tr
 
 /// Makes a first process exit on the signals that would kill any other, with the code that shells
 /// report for them. It exits from the handler, so this also works while it blocks on a file.
-pub(super) fn exit_on_stop_signals() {
+pub(crate) fn exit_on_stop_signals() {
     if !getpid().is_init() {
         return;
     }

@@ -23,7 +23,7 @@ pub(crate) use connections::is_own_client;
 #[cfg(unix)]
 pub(crate) use container::{has_visitor, is_visiting};
 #[cfg(unix)]
-pub(crate) use first_process::take_over_stop_signals;
+pub(crate) use first_process::{exit_on_stop_signals, take_over_stop_signals};
 #[cfg(unix)]
 pub(crate) use listening::Listeners;
 #[cfg(unix)]

@@ -22,60 +22,15 @@ use tokio::io::unix::AsyncFd;
 use tokio::process;
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use crate::commands::Command;
 pub(crate) use crate::config::with_effective_variables;
 use crate::demo::settings::{CLUSTER, NodeSettings};
-use crate::exit::Failure;
-use crate::runtime::block_on;
-use crate::{agent, cert, commands, doctor};
 
 const SOCKET_FILE: &str = "admin.sock";
 /// In bytes, on macOS and the BSDs. Linux allows four more.
 const MAX_SOCKET_PATH_LEN: usize = 103;
 /// An agent first creates its socket under a name with its process id.
 const LONGEST_SOCKET_PATH: &str = "chitchat-demo-123456/untrusted/admin.4194304.new";
-
-#[derive(clap::Subcommand)]
-pub(crate) enum Command {
-    Agent(agent::Args),
-    Members(commands::MembersArgs),
-    Values(commands::ValuesArgs),
-    Get(commands::GetArgs),
-    Set(commands::SetArgs),
-    Delete(commands::DeleteArgs),
-    Hold(commands::HoldArgs),
-    Broadcast(commands::BroadcastArgs),
-    Forget(commands::ForgetArgs),
-    Join(commands::JoinArgs),
-    Leave(commands::LeaveArgs),
-    Watch(commands::WatchArgs),
-    Ready(commands::ReadyArgs),
-    Doctor(doctor::DoctorArgs),
-    Cert(cert::CertArgs),
-}
-
-impl Command {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
-        super::first_process::exit_on_stop_signals();
-
-        match self {
-            Self::Agent(args) => agent::run(args),
-            Self::Members(args) => block_on(commands::members(args)),
-            Self::Values(args) => block_on(commands::values(args)),
-            Self::Get(args) => block_on(commands::get(args)),
-            Self::Set(args) => block_on(commands::set(args)),
-            Self::Delete(args) => block_on(commands::delete(args)),
-            Self::Hold(args) => block_on(commands::hold(args)),
-            Self::Broadcast(args) => block_on(commands::broadcast(args)),
-            Self::Forget(args) => block_on(commands::forget(args)),
-            Self::Join(args) => block_on(commands::join(args)),
-            Self::Leave(args) => block_on(commands::leave(args)),
-            Self::Watch(args) => block_on(commands::watch(args)),
-            Self::Ready(args) => block_on(commands::ready(args)),
-            Self::Doctor(args) => block_on(doctor::doctor(args)),
-            Self::Cert(args) => cert::run(args),
-        }
-    }
-}
 
 /// Listens from now on for a signal that stops the demo.
 pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
