@@ -1,0 +1,10 @@
+//! Secrets and certificates: issuing, rotating, revoking and protecting them.
+
+mod cert;
+mod expiry;
+mod leaks;
+#[cfg(target_os = "linux")]
+mod mounts;
+mod revocation;
+mod secret;
+mod unsigned;

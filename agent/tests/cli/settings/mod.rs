@@ -1,0 +1,6 @@
+//! The configuration, and its reloads.
+
+pub(crate) mod config;
+mod host_names;
+mod permissions;
+mod reload;

@@ -1,0 +1,4 @@
+//! The simulation's own checkers, which must detect violations.
+
+mod liveness;
+mod state;
