@@ -127,7 +127,7 @@ impl Admin {
     /// How the node is doing now, as a router with this `access` would report it.
     #[must_use]
     pub fn condition(&self, access: &Access) -> api::NodeCondition {
-        self.0.condition(access.ready_min_nodes)
+        self.0.condition(access)
     }
 
     /// See [`router_with`].

@@ -259,7 +259,7 @@ pub mod auto {
 #[doc(hidden)]
 pub mod __internal {
     pub use chitchat_protocol::__internal::{
-        ListedWrite, last_value, last_values, value_limit_warning,
+        ListedWrite, StaleReplica, last_value, last_values, value_limit_warning,
     };
 
     pub use crate::driver::address_checks::address_warnings;
@@ -270,6 +270,7 @@ pub mod __internal {
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
         remembered_seeds, silent_seeds,
     };
+    pub use crate::handle::staleness::stale_replicas;
     pub use crate::handle::synced::{join_stage, reach_stage};
     pub use crate::logging::{Span, fallback_hint};
     pub use crate::shared::broadcast::expiring_keys::{ID_KEY, RelayedKey};

@@ -55,6 +55,16 @@ groups:
           summary: "Cluster {{ $labels.cluster_id }} has fewer than {{ $value }} live nodes"
           description: "`chitchat members` lists the nodes that are dead or have left. Start them, or check their network. If they are gone for good, use `chitchat forget`, or lower the expected size."
 
+      # The lag drops whenever an update arrives, so a single low sample must not reset the alert.
+      - alert: ChitchatReplicaLags
+        expr: quantile_over_time(0.5, chitchat_replica_lag_seconds[5m]) > 2
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes reach {{ $labels.node_id }} in cluster {{ $labels.cluster_id }} {{ $value | humanizeDuration }} late"
+          description: "`chitchat doctor` on that node names the member and its largest changing key. Write that key less often, split it into smaller keys, or add bandwidth."
+
       # SPIRE and cert-manager renew well before the last quarter of the lifetime. Vault Agent does not:
       # lower its lease_renewal_threshold to 0.6, or remove this rule.
       #

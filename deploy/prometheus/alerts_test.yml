@@ -213,3 +213,17 @@ tests:
             exp_annotations:
               summary: "10 messages per second of b in cluster c are not sent"
               description: *sends
+
+  - name: a lag that is mostly high fires, and an occasional one does not
+    interval: 1m
+    input_series:
+      - { series: 'chitchat_replica_lag_seconds{cluster_id="c", node_id="a"}', values: "4 4 0 4 4 4 0 4 4 4 0 4" }
+      - { series: 'chitchat_replica_lag_seconds{cluster_id="c", node_id="b"}', values: "0 0 0 9 0 0 0 0 0 9 0 0" }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ChitchatReplicaLags
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster_id: c, node_id: a }
+            exp_annotations:
+              summary: "Writes reach a in cluster c 4s late"
+              description: "`chitchat doctor` on that node names the member and its largest changing key. Write that key less often, split it into smaller keys, or add bandwidth."

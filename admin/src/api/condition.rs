@@ -33,7 +33,7 @@ pub struct Problem {
     /// The nodes, limits or errors that are involved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<String>,
-    /// For `limits`, the owner of the state.
+    /// For `limits` and `stale`, the owner of the state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
     /// What to do.
@@ -77,6 +77,8 @@ pub enum ProblemKind {
     Isolated,
     /// Its own certificate has expired.
     Expired,
+    /// The writes of a live member keep arriving late.
+    Stale,
     /// A kind unknown to this version of the library.
     #[serde(other)]
     Other,

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chitchat::__internal::{join_stage, reach_stage};
+use chitchat::__internal::{join_stage, reach_stage, stale_replicas};
 use chitchat::protocol::JoinStage;
 use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
 
 use self::facts::Facts;
 pub(crate) use self::verdict::listed;
+use crate::access::Access;
 use crate::api::{NodeCondition, ProblemKind};
 use crate::health::rejections::Rejections;
 use crate::key_store::KeyStore;
@@ -51,9 +52,10 @@ impl Checkup {
         Checkup { node, leases, writer, store, since, rejections, caught_up }
     }
 
-    pub(crate) fn condition(&self, ready_min_nodes: usize) -> NodeCondition {
+    pub(crate) fn condition(&self, access: &Access) -> NodeCondition {
         let storage_fault = self.store.as_ref().and_then(|store| store.fault());
-        Facts::gather(self).condition(ready_min_nodes, &self.oversized(), storage_fault)
+        let stale = stale_replicas(&self.node, verdict::MAX_NAMED);
+        Facts::gather(self).condition(access, &self.oversized(), &stale, storage_fault)
     }
 
     /// See [`Facts::held_back`].

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytesize::ByteSize;
+use chitchat::__internal::{Span, StaleReplica};
 use chitchat::protocol::JoinStage;
 use chitchat::transport::AddressFamily;
 use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
 use super::facts::{ALONE_AFTER, Facts, LastReply};
+use crate::access::Access;
 use crate::api::{Level, NodeCondition, Problem, ProblemKind};
 use crate::health::rejections::Cause;
 
 /// Maximum number of nodes or seeds that are named.
-const MAX_NAMED: usize = 5;
+pub(super) const MAX_NAMED: usize = 5;
 
 /// A problem, and whether it keeps the node from being ready.
 struct Finding {
@@ -47,12 +50,14 @@ impl Finding {
 impl Facts<'_> {
     pub(super) fn condition(
         &self,
-        ready_min_nodes: usize,
+        access: &Access,
         oversized: &[(NodeId, &str)],
+        stale: &[StaleReplica],
         storage_fault: Option<String>,
     ) -> NodeCondition {
         let mut findings = self.isolation();
 
+        let ready_min_nodes = access.ready_min_nodes;
         let live_nodes = self.snapshot.live_nodes().take(ready_min_nodes).count();
         if live_nodes < ready_min_nodes && ready_min_nodes > 1 {
             let reason = format!("fewer than {ready_min_nodes} nodes are alive");
@@ -70,6 +75,7 @@ impl Facts<'_> {
                 Finding::new(ProblemKind::Storage, reason, "check its space and permissions");
             findings.push(finding.details(fault).blocks(false));
         }
+        findings.extend(stale.iter().map(|replica| stale_replica(replica, access)));
 
         findings.sort_by_key(|finding| !finding.blocks);
         let ready = findings.iter().all(|finding| !finding.blocks);
@@ -323,6 +329,21 @@ fn oversized_state((owner, limit): &(NodeId, &str)) -> Finding {
     let mut finding = Finding::new(ProblemKind::Limits, reason, remedy).details(details);
     finding.problem.node_id = Some(owner.to_string());
     finding.blocks(false)
+}
+
+fn stale_replica(replica: &StaleReplica, access: &Access) -> Finding {
+    let StaleReplica { owner, lag, largest_key } = replica;
+    let mut details = format!("those of {owner} take {}", Span(*lag));
+    if let Some((key, bytes)) = largest_key.as_ref().filter(|(key, _)| access.shows(key)) {
+        let size = ByteSize(*bytes as u64).display().si();
+        details = format!("{details}, and its largest changing key is {key:?}, with {size}");
+    }
+
+    let reason = "the writes of another node keep arriving late";
+    let remedy = "write large values less often, split them into smaller keys, or add bandwidth";
+    let mut finding = Finding::new(ProblemKind::Stale, reason, remedy).details(details);
+    finding.problem.node_id = Some(owner.to_string());
+    finding.transient().blocks(false)
 }
 
 /// The first few names.

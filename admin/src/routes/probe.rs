@@ -33,5 +33,5 @@ pub(crate) async fn ready(State(view): State<Arc<View>>) -> Result<String, Error
 
 /// `GET /v1/condition`
 pub(crate) async fn condition(State(view): State<Arc<View>>) -> Json<NodeCondition> {
-    Json(view.checkup.condition(view.access.ready_min_nodes))
+    Json(view.checkup.condition(&view.access))
 }

@@ -87,9 +87,14 @@ fn cannot_join(condition: &NodeCondition) -> bool {
 /// Logs each kind of fault when it begins and when it ends. Returns the present ones.
 fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTreeSet<ProblemKind> {
     let mut present = BTreeSet::new();
-    for problem in condition.problems.iter().filter(|problem| problem.level == Level::Bad) {
-        // To stop is no fault of an agent.
-        let is_fault = problem.kind != ProblemKind::Stopped;
+    for problem in &condition.problems {
+        let is_fault = match problem.kind {
+            // To stop is no fault of an agent.
+            ProblemKind::Stopped => false,
+            // Unlike the other warnings, this is no part of a normal start.
+            ProblemKind::Stale => true,
+            _ => problem.level == Level::Bad,
+        };
         if is_fault && present.insert(problem.kind) && !logged.contains(&problem.kind) {
             tracing::warn!(ready = condition.ready, "{}", printable(&problem.to_string()));
         }

@@ -20,6 +20,7 @@ pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<Pro
             ProblemKind::Duplicate => "identity",
             ProblemKind::Clock => "clock",
             ProblemKind::Limits => "limits",
+            ProblemKind::Stale => "staleness",
             ProblemKind::Storage => "state",
             ProblemKind::Expired => "certificate",
             ProblemKind::Stopped | ProblemKind::Other => "agent",

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use chitchat_protocol::__internal::Inspector;
 use chitchat_protocol::{ClusterStateSnapshot, NodeStatus, Timestamp, TransferStatus};
 use metrics::{Key, Label, Level, Metadata};
 
@@ -102,6 +103,7 @@ impl Meter {
             self.report(metric, label, value);
         }
         self.series_of(LAG, "".into()).set(stats.lag.as_secs_f64());
+        self.series_of(REPLICA_LAG, "".into()).set(replica_lag(shared).as_secs_f64());
         for (limit, ratio) in state_usage(shared) {
             self.series_of(STATE_USAGE, limit.into()).set(ratio);
         }
@@ -257,6 +259,11 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         Some((metric, "", at?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs()))
     });
     samples.into_iter().chain(validity).map(|(metric, label, value)| (metric, label.into(), value))
+}
+
+fn replica_lag(shared: &Shared) -> Duration {
+    let now = shared.clock.now();
+    Inspector::new(&shared.core_even_if_closed().node).replica_lag(now)
 }
 
 /// Returns the share of each limit that the node's own state uses.

@@ -9,6 +9,7 @@ pub(crate) mod discovery;
 pub(crate) mod own_keys;
 pub(crate) mod readers;
 pub(crate) mod seeds;
+pub(crate) mod staleness;
 pub(crate) mod synced;
 
 use std::collections::BTreeMap;

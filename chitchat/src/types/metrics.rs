@@ -65,6 +65,9 @@ metrics! {
     /// How late the node's timers fire on average, without a single pause; above an eighth of the
     /// gossip interval, the node is short of CPU time
     LAG: Gauge, Seconds, "chitchat_lag_seconds";
+    /// How long this node has known of a live member's version that it still lacks, without the
+    /// downloads at a join
+    REPLICA_LAG: Gauge, Seconds, "chitchat_replica_lag_seconds";
     /// Messages, by direction: sent, received
     MESSAGES: Counter, Count, "chitchat_messages_total" by "direction";
     /// Bytes of messages, without the overhead of the transport, by direction: sent, received

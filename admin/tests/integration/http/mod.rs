@@ -18,6 +18,7 @@ mod probe;
 mod prometheus;
 mod schema;
 mod serve;
+mod staleness;
 mod stored_peers;
 mod taken_address;
 mod targets;

@@ -8,10 +8,12 @@
 //! - [`apply`] checks incoming deltas, and admits their owners as members.
 //! - [`verify`] checks credentials and signatures.
 //! - [`ledger`] rate-limits the expensive work that peers can cause.
+//! - [`staleness`] reports how far the copies are behind.
 //!
 //! The numbered rules that these modules cite are in `docs/internals/algorithm.md`.
 
 pub(super) mod apply;
 pub(super) mod compare;
 pub(super) mod ledger;
+pub(super) mod staleness;
 pub(super) mod verify;
