@@ -236,7 +236,7 @@ def main() -> None:
     table = render(asyncio.run(measure(arguments.folder, rounds, seconds)), file_system)
     print(table)
     if not arguments.smoke:
-        PAGE.write_text(TABLE.sub(lambda _: table, PAGE.read_text()))
+        PAGE.write_text(TABLE.sub(lambda _: table, PAGE.read_text(), count=1))
 
 
 if __name__ == "__main__":
