@@ -76,6 +76,7 @@
 
 #![allow(clippy::panic, clippy::missing_panics_doc, reason = "a test fails by a panic")]
 
+mod advice;
 mod builder;
 mod cluster;
 mod history;
@@ -88,6 +89,7 @@ mod seeds;
 mod state;
 mod wait;
 
+pub(crate) use advice::advice_on;
 pub use builder::ClusterBuilder;
 pub use cluster::{Cluster, Generation};
 pub use history::{HistoryEntry, Occurrence};

@@ -45,7 +45,11 @@ pub enum Error {
 impl fmt::Debug for Error {
     /// Prints the message, for `main` and `unwrap`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
+        fmt::Display::fmt(self, f)?;
+
+        #[cfg(feature = "testing")]
+        f.write_str(crate::testing::advice_on(self))?;
+        Ok(())
     }
 }
 

@@ -151,3 +151,17 @@ fn the_waits_that_are_built_in_say_what_is_missing() {
     let message = live.expect("they live").message;
     assert!(message.contains("because: it sees [0, 1, 2] as live"), "{message}");
 }
+
+#[test]
+fn a_value_above_the_limit_of_udp_advises_connections() {
+    let write = async |builder: ClusterBuilder| {
+        builder.start().await.node(0).set("key", "x".repeat(100_000)).unwrap();
+    };
+
+    let failure = find_failure(1, async |seed| write(ClusterBuilder::new(seed, 1)).await).unwrap();
+    assert!(failure.message.contains("transport.with_connections()"), "{failure}");
+
+    for_each_seed(1, async |seed| {
+        write(ClusterBuilder::new(seed, 1).transport(|_, it| it.with_connections())).await;
+    });
+}
