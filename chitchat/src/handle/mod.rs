@@ -415,17 +415,16 @@ impl ChitchatHandle {
     /// be [cheap](LiveValuesWatcher#cost-of-decoding).
     ///
     /// ```
-    /// use std::net::SocketAddr;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let network = chitchat::transport::memory::MemoryNetwork::new(1);
     /// # let config = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).build()?;
     /// # let node = chitchat::spawn(config, network.transport()).await?;
-    /// let mut endpoints = node.watch_key("endpoint", str::parse::<SocketAddr>);
-    /// node.set("endpoint", "192.0.2.7:8080")?;
+    /// let mut ports = node.watch_key("port", str::parse::<u16>);
+    /// node.set("port", "8080")?;
     ///
-    /// for endpoint in endpoints.changed().await?.iter() {
-    ///     println!("{} serves on port {}", endpoint.owner.node_id, endpoint.value.port());
+    /// for port in ports.changed().await?.iter() {
+    ///     println!("{} serves on port {}", port.owner.node_id, port.value);
     /// }
     /// # Ok(())
     /// # }

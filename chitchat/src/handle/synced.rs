@@ -29,7 +29,7 @@ impl ChitchatHandle {
     /// ```no_run
     /// # async fn example(node: chitchat::ChitchatHandle) -> Result<(), chitchat::Error> {
     /// node.synced().await?;
-    /// node.set("endpoint", "10.0.0.1:8080")?;
+    /// node.set("port", "8080")?;
     /// # Ok(())
     /// # }
     /// ```
