@@ -18,7 +18,7 @@ use utoipa::openapi::{HeaderBuilder, Object, PathItem, RefOr, Type};
 
 use crate::api::{
     Broadcast, BroadcastSent, Contact, Error, Forgotten, KeyChanges, KeysChanged, Left, Node,
-    NodeCondition, Nodes, Seeds, Status, Targets, Transfer, Values, WatchEvent, WriteResult,
+    NodeCondition, Nodes, Seeds, Status, Targets, Transfer, Trust, Values, WatchEvent, WriteResult,
 };
 
 #[derive(OpenApi)]
@@ -26,7 +26,7 @@ use crate::api::{
     info(title = "chitchat", description = "The members of a cluster, as one of them sees it."),
     paths(
         nodes, node, own, watch, stats, seeds, targets, metrics, live, ready, set, delete, forget,
-        join, leave, transfers, condition, change, broadcast, broadcasts, values
+        join, leave, transfers, condition, change, broadcast, broadcasts, values, trust
     ),
     components(schemas(Status, StatusFilter, Condition, TimeToLive))
 )]
@@ -220,6 +220,19 @@ fn watch() {}
     responses((status = 200, body = NodeCondition), (status = "4XX", body = Error))
 )]
 fn condition() {}
+
+/// Which CAs and secrets the live members trust and use.
+#[utoipa::path(
+    get,
+    path = "/v1/trust",
+    params(("wait" = Option<bool>, Query, description = "Whether to wait briefly until the node has caught up. Default: true")),
+    responses(
+        (status = 200, body = Trust),
+        (status = "4XX", body = Error),
+        (status = 503, description = "The node has not caught up with its cluster", body = Error),
+    )
+)]
+fn trust() {}
 
 /// The node's counters since its start.
 #[utoipa::path(
@@ -433,7 +446,7 @@ async fn every_route_of_openapi_json_exists() {
     let node = node.expect("the node starts");
     let app = crate::router(node.clone()).merge(crate::control_router(node));
     let paths = Document::openapi().paths.paths;
-    assert_eq!(paths.len(), 19);
+    assert_eq!(paths.len(), 20);
     for (path, PathItem { get, put, post, delete, .. }) in paths {
         let methods = [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete)];
         for (method, _) in methods.into_iter().filter(|(_, operation)| operation.is_some()) {

@@ -8,6 +8,7 @@
 //! | `GET /v1/watch` | [`WatchEvent`]s, for as long as the client reads | |
 //! | `GET /v1/broadcasts/{topic}` | [`Broadcast`]s, for as long as the client reads | |
 //! | `GET /v1/condition` | [`NodeCondition`] | |
+//! | `GET /v1/trust` | [`Trust`] | |
 //! | `GET /v1/stats` | [`chitchat::Stats`] | |
 //! | `GET /v1/transfers` | list of [`Transfer`] | |
 //! | `GET /v1/seeds` | [`Seeds`] | |
@@ -29,6 +30,7 @@
 mod broadcast;
 mod condition;
 mod rfc3339;
+mod trust;
 mod values;
 
 use std::collections::BTreeMap;
@@ -39,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 pub use broadcast::{Broadcast, BroadcastSent};
 pub use condition::{NodeCondition, Problem, ProblemKind};
+pub use trust::{Authority, Trust};
 pub use values::{ValueEntry, Values};
 
 /// The key in which an agent announces the port of its metrics.

@@ -13,6 +13,7 @@ mod probe;
 mod prometheus;
 mod query;
 mod transfers;
+mod trust;
 mod values;
 mod view;
 mod watch;
@@ -60,6 +61,7 @@ pub(crate) fn read_only(checkup: &Arc<Checkup>, access: Access) -> Router {
         .route("/v1/watch", get(watch::watch))
         .route("/v1/broadcasts/{*topic}", get(broadcasts::follow))
         .route("/v1/condition", get(probe::condition))
+        .route("/v1/trust", get(trust::trust))
         .route("/v1/stats", get(nodes::stats))
         .route("/v1/transfers", get(transfers::all))
         .route("/v1/seeds", get(nodes::seeds))

@@ -60,6 +60,22 @@
  * @property {string} [details]
  */
 
+/**
+ * @typedef {object} Trust
+ * @property {number} live_nodes
+ * @property {Authority[]} authorities
+ * @property {string} level
+ * @property {string} advice
+ */
+
+/**
+ * @typedef {object} Authority
+ * @property {string} name
+ * @property {number} trusted_by
+ * @property {number} used_by
+ * @property {string[]} some_distrusting
+ */
+
 /** For requests that are repeated every second. */
 const REQUEST_TIMEOUT = 5_000;
 /** For responses and events that can be large. */

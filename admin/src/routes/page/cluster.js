@@ -1,6 +1,6 @@
 // What the server has reported. Other modules only read it.
 
-/** @import { Health, Member, Problem, TimelineEntry, Traffic, Transfer } from './api.js' */
+/** @import { Health, Member, Problem, TimelineEntry, Traffic, Transfer, Trust } from './api.js' */
 import { getJson, isTimeout, messageOf } from './api.js';
 
 /** @typedef {'alive' | 'silent' | 'dead' | 'left' | 'duplicate'} State */
@@ -52,6 +52,8 @@ export let conditionError = '';
 export let onTcp = new Set();
 /** @type {{ from: number, until: number } | null} Of this node's certificate, or of its CA. */
 export let validity = null;
+/** @type {Trust | null} */
+export let trustSummary = null;
 /** When the last event arrived. */
 export let heard = Date.now();
 /** Of the server's clock. */
@@ -203,6 +205,13 @@ export async function refreshStats() {
   } catch {
     /* Keep both until the next request. */
   }
+}
+
+export async function refreshTrust() {
+  if (!nodes.get(self)?.certificate) return;
+
+  // Outdated advice could make an operator drop a CA too early.
+  trustSummary = await getJson('/v1/trust?wait=false').catch(() => null);
 }
 
 /**

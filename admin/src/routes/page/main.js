@@ -8,6 +8,7 @@ import {
   markDisconnected,
   refreshCondition,
   refreshStats,
+  refreshTrust,
   update,
 } from './cluster.js';
 import { details, refreshDetails } from './details.js';
@@ -46,6 +47,7 @@ const REACTIONS = {
     paint(arrange, headline, rejections, showTransfers, chart, trust, showTimeline);
     refreshCondition().then(() => paint(headline));
     refreshStats().then(() => paint(rows, headline));
+    refreshTrust().then(() => paint(trust));
     refreshDetails();
   },
 };

@@ -1,37 +1,16 @@
-// Which CAs the live nodes trust, and which issued their certificates: needed to replace a CA.
+// Shows the server's summary of the CAs and secrets, and the certificates that expire first.
 
-import { names, nodes, self } from './cluster.js';
+/** @import { Authority, Trust } from './api.js' */
+import { nodes, self, trustSummary } from './cluster.js';
 import { link } from './details.js';
 import { byId, make, patch, text } from './dom.js';
 import { expires, expiry } from './words.js';
 
-/**
- * @typedef {object} Authority
- * @property {string} fingerprint
- * @property {string} name
- * @property {boolean} isSecret
- * @property {number} accepted how many nodes trust it
- * @property {number} issued how many of their certificates it has issued
- */
-
 /** @typedef {(string | { id: string })[]} Line texts, and links to nodes */
 
 const MAX_CAS = 6;
-/** Nodes that are listed for one CA. */
-const MAX_NAMED = 3;
 /** Certificates under "Next to expire". */
 const MAX_EXPIRING = 5;
-/** The subject of the CA that nodes derive from a shared secret. */
-const SECRET = /^CN=chitchat (secret [0-9a-f]{8})[0-9a-f]{8}$/;
-
-/**
- * The name and the beginning of the fingerprint: a new CA often has the name of the old one.
- * @param {string} fingerprint
- * @param {string} subject
- */
-const nameOfCa = (fingerprint, subject) =>
-  SECRET.exec(subject)?.[1] ??
-  `${/CN=([^,]+)/.exec(subject)?.[1] ?? subject} (${fingerprint.slice(0, 5)})`;
 
 export function trust() {
   const certified = [...nodes.values()].flatMap(({ node_id, status, certificate }) =>
@@ -42,46 +21,10 @@ export function trust() {
   text(byId('certificate'), own ? `its certificate ${expiry(own)}` : '');
   if (!certified.length) return;
 
-  const found = new Map();
-  for (const { certificate } of certified) {
-    for (const [fingerprint, subject] of Object.entries(certificate.trusted_cas)) {
-      if (!found.has(fingerprint))
-        found.set(fingerprint, {
-          fingerprint,
-          name: nameOfCa(fingerprint, subject),
-          isSecret: SECRET.test(subject),
-          accepted: 0,
-          issued: 0,
-        });
-      found.get(fingerprint).accepted++;
-    }
-    if (found.has(certificate.issuer)) found.get(certificate.issuer).issued++;
-  }
-  const cas = [...found.values()].sort(
-    (a, b) => b.issued - a.issued || b.accepted - a.accepted || names.compare(a.name, b.name),
-  );
-  const total = certified.length;
-  const [level, advice] = advise(cas, total);
-  byId('advice').className = level;
-  text(byId('advice'), advice);
-  const lines = cas.slice(0, MAX_CAS).map(({ fingerprint, name, accepted, issued }) => {
-    /** @type {Line} */
-    const line = [
-      `${name}: trusted by ${accepted} of ${total}, has issued ${issued} of their certificates`,
-    ];
-    const without =
-      accepted < total
-        ? certified.filter(node => !Object.hasOwn(node.certificate.trusted_cas, fingerprint))
-        : [];
-    for (const [at, node] of without.slice(0, MAX_NAMED).entries()) {
-      line.push(at ? ', ' : '; not trusted by ', { id: node.node_id });
-    }
-    if (without.length > MAX_NAMED) line.push(` and ${without.length - MAX_NAMED} more`);
-    return line;
-  });
-  if (cas.length > MAX_CAS) lines.push([`and ${cas.length - MAX_CAS} more CAs`]);
-  // A single CA that all trust is already named in the advice.
-  fill(byId('cas'), cas.length === 1 && level === 'good' ? [] : lines);
+  byId('advice').className = trustSummary?.level ?? '';
+  text(byId('advice'), trustSummary?.advice ?? '');
+  fill(byId('cas'), trustSummary ? authorityLines(trustSummary) : []);
+
   certified.sort(
     (a, b) => Date.parse(a.certificate.not_after) - Date.parse(b.certificate.not_after),
   );
@@ -96,54 +39,34 @@ export function trust() {
 }
 
 /**
- * What can be done about the CAs and secrets, in the order of docs/certificates.md.
- * @param {Authority[]} cas
- * @param {number} total
+ * @param {Trust} summary
+ * @returns {Line[]}
  */
-function advise(cas, total) {
-  const rejected = cas.find(ca => ca.issued && ca.accepted < total);
-  if (rejected)
-    return [
-      'bad',
-      `${total - rejected.accepted} of ${total} nodes reject certificates of ${rejected.name}: add it to their ${rejected.isSecret ? 'secrets' : 'CA files'}`,
-    ];
-  const partial = cas.find(ca => ca.accepted < total);
-  const hasSecret = cas.some(ca => ca.isSecret);
-  if (partial && hasSecret)
-    return [
-      'warning',
-      `${partial.accepted} of ${total} nodes trust ${partial.name}: finish adding or dropping it before the next step`,
-    ];
-  if (partial)
-    return [
-      'warning',
-      `${partial.accepted} of ${total} nodes trust ${partial.name}: do not drop the other CA`,
-    ];
-  const allTrust = total === 1 ? 'The only live node trusts' : `All ${total} nodes trust`;
-  if (cas.length === 1) return ['good', `${allTrust} ${cas[0].name}`];
-  const unused = cas.find(ca => !ca.issued);
-  if (unused && hasSecret)
-    return [
-      'good',
-      `${allTrust} ${unused.name}, and none uses it. If it is the new one, ${unused.isSecret ? 'move it to the first line' : 'issue certificates with it'}; if it is the old one, drop it`,
-    ];
-  if (hasSecret)
-    return [
-      'warning',
-      `Nodes still use each of ${cas
-        .slice(0, MAX_CAS)
-        .map(ca => ca.name)
-        .join(', ')}: drop none yet`,
-    ];
-  if (unused)
-    return [
-      'good',
-      `${allTrust} ${cas.length} CAs. ${unused.name} has issued none of their certificates: if it is the old one, drop it, but keep the root of an intermediate CA that is in use`,
-    ];
-  return [
-    'warning',
-    `${allTrust} ${cas.length} CAs, and each has issued some of their certificates: drop none yet`,
+function authorityLines({ authorities, level, live_nodes }) {
+  // A single CA that all trust is already named in the advice.
+  if (authorities.length === 1 && level === 'good') return [];
+
+  const lines = authorities.slice(0, MAX_CAS).map(ca => authorityLine(ca, live_nodes));
+  if (authorities.length > MAX_CAS) lines.push([`and ${authorities.length - MAX_CAS} more CAs`]);
+  return lines;
+}
+
+/**
+ * @param {Authority} authority
+ * @param {number} total the number of live nodes
+ */
+function authorityLine({ name, trusted_by, used_by, some_distrusting }, total) {
+  /** @type {Line} */
+  const line = [
+    `${name}: trusted by ${trusted_by} of ${total}, has issued ${used_by} of their certificates`,
   ];
+  for (const [at, id] of some_distrusting.entries()) {
+    line.push(at ? ', ' : '; not trusted by ', { id });
+  }
+
+  const more = total - trusted_by - some_distrusting.length;
+  if (more > 0) line.push(` and ${more} more`);
+  return line;
 }
 
 /**

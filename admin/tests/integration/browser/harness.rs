@@ -11,7 +11,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use chitchat::ChitchatConfig;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::api::{NodeCondition, WatchEvent};
+use chitchat_admin::api::{NodeCondition, Trust, WatchEvent};
 use chitchat_admin::{router, serve};
 use chitchat_test_support::size::skips_in_quick_run;
 use futures_util::stream;
@@ -114,6 +114,38 @@ pub(crate) fn certified(mut node: Value, days: u64, cas: &[(&str, &str)]) -> Val
         "issuer": cas.first().map(|(fingerprint, _)| fingerprint),
     });
     node
+}
+
+/// Serves a summary of CAs, each with its name, and how many live nodes trust and use it.
+pub(crate) fn trust_route(
+    advice: &str,
+    cas: &[(&str, usize, usize)],
+    distrusting: &[&str],
+) -> Router {
+    let summary = trust_summary("warning", advice, cas, distrusting);
+    Router::new().route("/v1/trust", get(Json(summary)))
+}
+
+/// All live nodes trust the first CA. The server's tests cover how it arrives at such a summary.
+pub(crate) fn trust_summary(
+    level: &str,
+    advice: &str,
+    cas: &[(&str, usize, usize)],
+    distrusting: &[&str],
+) -> Trust {
+    let live_nodes = cas[0].1;
+    let authority = |&(name, trusted_by, used_by): &(&str, usize, usize)| {
+        json!({
+            "id": name, "name": name, "is_secret": false, "trusted_by": trusted_by,
+            "used_by": used_by, "some_using": [],
+            "some_distrusting": if trusted_by < live_nodes { distrusting } else { &[] },
+        })
+    };
+    let summary = json!({
+        "live_nodes": live_nodes, "unknown_issuers": 0, "dead_nodes": [], "level": level,
+        "advice": advice, "authorities": Vec::from_iter(cas.iter().map(authority)),
+    });
+    serde_json::from_value(summary).expect("a summary")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::{Value, json};
 
 use crate::browser::chromium::Browser;
-use crate::browser::harness::{Harness, at, certified, node, traffic};
+use crate::browser::harness::{Harness, at, certified, node, traffic, trust_route};
 
 fn thousand() -> Vec<Value> {
     let name = |n: usize| format!("node-{n}");
@@ -127,7 +127,10 @@ async fn pictures_of_a_cluster_with_trouble() {
         ("page-phone-dark", "dark", 390, 844),
     ] {
         let stats = json!({ "transport": { "peer_transports": { "storage-2": "tcp-tls" } } });
-        let harness = Harness::open(Router::new().route("/v1/stats", get(Json(stats)))).await;
+        let cas = [("prod CA 2024 (3F:2A)", 7, 7), ("prod CA 2026 (A1:77)", 6, 0)];
+        let advice = "6 of 7 nodes trust prod CA 2026 (A1:77): do not drop the other CA";
+        let routes = trust_route(advice, &cas, &["searcher-1"]);
+        let harness = Harness::open(routes.route("/v1/stats", get(Json(stats)))).await;
         let (nodes, timeline) = trouble();
         harness.begin(&nodes, timeline);
         let rejected = json!({ "certificates: revoked": 12, "malformed messages": 3 });

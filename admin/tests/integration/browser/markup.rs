@@ -1,11 +1,11 @@
 //! Whatever members write is shown as text, in every part of the page.
 
+use axum::Json;
 use axum::routing::get;
-use axum::{Json, Router};
 use serde_json::json;
 
 use crate::browser::chromium::Browser;
-use crate::browser::harness::{Harness, at, certified, node, traffic};
+use crate::browser::harness::{Harness, at, certified, node, traffic, trust_route};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn markup_in_names_values_events_and_certificates_is_shown_as_text() {
@@ -23,11 +23,13 @@ async fn markup_in_names_values_events_and_certificates_is_shown_as_text() {
         "idle_ms": 0, "stalled": false,
     }]);
 
-    let harness = Harness::open(Router::new().route("/v1/nodes/a", get(Json(own.clone())))).await;
+    let routes = trust_route("<u>ca", &[("<u>ca", 1, 1)], &[]);
+    let harness = Harness::open(routes.route("/v1/nodes/a", get(Json(own.clone())))).await;
     harness.begin(&[own, dead], json!([event]));
     harness.say(json!({ "type": "vitals", "silent": {}, "traffic": traffic }));
     browser.open(&format!("http://{}/", harness.addr)).await;
     browser.until("!document.getElementById('transfers').hidden").await;
+    browser.until("document.getElementById('advice').textContent").await;
     browser.run::<()>("document.getElementById('node-a').click()").await;
 
     for (id, texts) in [

@@ -1,0 +1,48 @@
+//! The CAs and secrets of a cluster, for rotations.
+
+use serde::{Deserialize, Serialize};
+
+use super::Level;
+
+/// Which CAs and secrets the live members trust and use, as seen by the responding member.
+///
+/// Like [`Nodes`](super::Nodes), `GET /v1/trust` waits briefly for that member to catch up, unless
+/// the query has `wait=false`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Trust {
+    /// The number of live members.
+    pub live_nodes: usize,
+    /// How many of them have not announced which CA or secret they use.
+    pub unknown_issuers: usize,
+    /// The CAs and secrets that any live member trusts or uses, the most used first.
+    pub authorities: Vec<Authority>,
+    /// The members that are dead, and therefore not counted.
+    pub dead_nodes: Vec<String>,
+    /// `bad` if members reject each other, and `warning` during a step of a rotation.
+    pub level: Level,
+    /// The state of the rotation, and what to do next, as text.
+    pub advice: String,
+}
+
+/// A CA or a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Authority {
+    /// The fingerprint of a CA, or the eight hexadecimal digits that identify a secret.
+    pub id: String,
+    /// Its name, for display.
+    pub name: String,
+    /// Whether it is a secret.
+    pub is_secret: bool,
+    /// The number of live members that trust it.
+    pub trusted_by: usize,
+    /// The number of live members whose certificate it has issued.
+    pub used_by: usize,
+    /// Up to three live members that do not trust it.
+    pub some_distrusting: Vec<String>,
+    /// Up to three live members whose certificate it has issued.
+    pub some_using: Vec<String>,
+}

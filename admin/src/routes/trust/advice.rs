@@ -1,0 +1,71 @@
+//! Says which step of a rotation a cluster is in. `docs/certificates.md` describes the steps.
+
+use crate::api::{Authority, Level};
+use crate::health::listed;
+
+/// `total` is the number of live members.
+pub(super) fn advise(authorities: &[Authority], total: usize) -> (Level, String) {
+    let mut partly_trusted = authorities.iter().filter(|authority| authority.trusted_by < total);
+    let has_secret = authorities.iter().any(|authority| authority.is_secret);
+
+    if let Some(rejected) = partly_trusted.clone().find(|authority| authority.used_by > 0) {
+        let (count, name) = (total - rejected.trusted_by, &rejected.name);
+        let place = if rejected.is_secret { "secrets" } else { "CA files" };
+        let problem = format!("{count} of {total} nodes reject certificates of {name}");
+        return (Level::Bad, format!("{problem}: add it to their {place}"));
+    }
+
+    if let Some(Authority { trusted_by, name, .. }) = partly_trusted.next() {
+        let remedy = if has_secret {
+            "finish adding or dropping it before the next step"
+        } else {
+            "do not drop the other CA"
+        };
+        return (Level::Warning, format!("{trusted_by} of {total} nodes trust {name}: {remedy}"));
+    }
+
+    let all_trust = match total {
+        1 => "The only live node trusts".to_owned(),
+        _ => format!("All {total} nodes trust"),
+    };
+    match authorities {
+        [] => (Level::Info, "No live node has a secret or a certificate".to_owned()),
+        [only] => (Level::Good, format!("{all_trust} {}", only.name)),
+        _ if has_secret => advise_with_secret(authorities, &all_trust),
+        _ => advise_with_cas(authorities, &all_trust),
+    }
+}
+
+/// For several authorities that all members trust, of which at least one is a secret.
+fn advise_with_secret(authorities: &[Authority], all_trust: &str) -> (Level, String) {
+    let Some(unused) = authorities.iter().find(|authority| authority.used_by == 0) else {
+        let names = Vec::from_iter(authorities.iter().map(|authority| authority.name.clone()));
+        let advice = format!("Nodes still use each of {}: drop none yet", listed(&names));
+        return (Level::Warning, advice);
+    };
+
+    let promote =
+        if unused.is_secret { "move it to the first line" } else { "issue certificates with it" };
+    let advice = format!(
+        "{all_trust} {}, and none uses it. If it is the new one, {promote}; if it is the old one, \
+         drop it",
+        unused.name
+    );
+    (Level::Good, advice)
+}
+
+/// For several CAs that all members trust.
+fn advise_with_cas(authorities: &[Authority], all_trust: &str) -> (Level, String) {
+    let all_trust = format!("{all_trust} {} CAs", authorities.len());
+    let Some(unused) = authorities.iter().find(|authority| authority.used_by == 0) else {
+        let state = format!("{all_trust}, and each has issued some of their certificates");
+        return (Level::Warning, format!("{state}: drop none yet"));
+    };
+
+    let advice = format!(
+        "{all_trust}. {} has issued none of their certificates: if it is the old one, drop it, but \
+         keep the root of an intermediate CA that is in use",
+        unused.name
+    );
+    (Level::Good, advice)
+}
