@@ -181,7 +181,8 @@ async fn enforce<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
     }
 }
 
-/// Closes the connections whose peer no longer passes verification, and calls `rejected` for each.
+/// Closes the connections whose peer no longer passes verification, and calls `rejected` for each,
+/// unless a rotation can explain it.
 ///
 /// A peer is verified again if the credentials have changed, or its certificate has expired. Each
 /// connection records its own epoch, because it may have been verified before a reload, and added
@@ -203,11 +204,25 @@ fn verify_again<W: Wire>(
         }
 
         let node_id = Some(&**link.node_id());
-        if let Err(error) = credentials.authorize(&proof.chain, proof.role, now, node_id) {
-            link.close(CloseCode::of(&error), &error.to_string());
-            rejected(link, &error);
+        match credentials.authorize(&proof.chain, proof.role, now, node_id) {
+            Ok(_) => {}
+            // In a rotation, the peer has a new certificate by now, which this connection does not
+            // show. If it has none, its next handshake is rejected and reported.
+            Err(error) if has_lost_issuer(&error) => link.close(CloseCode::Normal, ""),
+            Err(error) => {
+                link.close(CloseCode::of(&error), &error.to_string());
+                rejected(link, &error);
+            }
         }
     }
+}
+
+/// Returns whether a certificate that was valid has failed because its CA or secret was dropped.
+fn has_lost_issuer(error: &IdentityError) -> bool {
+    use IdentityError::{BadSignature, UnknownIssuer, WrongSecret};
+
+    // A signature fails if the new CA has the name of the old one.
+    matches!(error, UnknownIssuer { .. } | WrongSecret { .. } | BadSignature { .. })
 }
 
 /// When to replace each connection, by token, whose peer has seen an old certificate of this node.
