@@ -10,6 +10,7 @@ mod journal;
 mod log;
 mod progress;
 mod reload;
+mod reload_route;
 mod run;
 mod service;
 mod start;
@@ -18,6 +19,8 @@ use std::path::PathBuf;
 
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use self::reload::Reloaded;
+pub(crate) use self::reload_route::RELOAD_PATH;
 use crate::config::{Config, Flags, LogFormat};
 use crate::exit::Failure;
 use crate::output::printable;

@@ -1,4 +1,4 @@
-//! Reloads the configuration after SIGHUP, and applies what can change at run time.
+//! Reloads the configuration on request, and applies what can change at run time.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use chitchat::protocol::ConfigError;
 use chitchat::{Batch, ChitchatHandle};
 use chitchat_admin::__internal::reconfigure;
 use chitchat_admin::Admin;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::credentials::Credentials;
@@ -36,22 +37,30 @@ pub(super) struct Stored {
     pub(super) seeds: watch::Sender<Vec<String>>,
 }
 
+/// The result of a reload that has applied all that can change at run time.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Reloaded {
+    /// The changed settings that only a restart applies.
+    pub(crate) awaiting_restart: Vec<String>,
+}
+
 impl Reloader {
     /// Runs on another thread, so that a file that hangs blocks neither commands nor signals.
-    pub(super) async fn reload(self: Arc<Self>) -> Result<(), String> {
+    pub(super) async fn reload(self: Arc<Self>) -> Result<Reloaded, String> {
         let reloading = run_blocking(move || self.read_and_apply());
         let ended = warn_if_hung("reloading the configuration", reloading).await;
         let report = |error: &_| tracing::error!(%error, "cannot reload the configuration");
         ended.inspect_err(report).map_err(|error| error.to_string())?
     }
 
-    fn read_and_apply(&self) -> Result<(), String> {
+    fn read_and_apply(&self) -> Result<Reloaded, String> {
         let loaded = Config::load(self.file.as_deref(), &self.flags);
         let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
         let new = loaded.inspect_err(report).map_err(|error| error.to_string())?;
         let old = Arc::clone(&self.in_effect.borrow());
 
-        for name in old.awaiting_restart(&new) {
+        let awaiting_restart = old.awaiting_restart(&new);
+        for name in &awaiting_restart {
             tracing::warn!(setting = name, "this change takes effect after a restart");
         }
 
@@ -64,7 +73,9 @@ impl Reloader {
         let of_seeds = self.apply_seeds(&new);
         let outcome = self.apply_keys(&old, &new).and(of_seeds).and(of_credentials);
         tracing::info!(complete = outcome.is_ok(), "configuration reloaded");
-        outcome
+
+        let awaiting_restart = awaiting_restart.into_iter().map(str::to_owned).collect();
+        outcome.map(|()| Reloaded { awaiting_restart })
     }
 
     /// Records a part that was applied. One that has failed still differs at the next reload.

@@ -11,7 +11,7 @@ use chitchat_admin::Admin;
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 
 use super::admin::{Listeners, full_access};
@@ -22,7 +22,7 @@ use super::log::Log;
 use super::progress::Progress;
 use super::reload::{Reloader, Stored, log_warnings};
 use super::start::start;
-use super::{Args, service};
+use super::{Args, reload_route, service};
 use crate::config::{Config, OnSigterm};
 use crate::exit::Failure;
 use crate::output::{self, Style};
@@ -132,7 +132,8 @@ pub(super) async fn run(
         args.config.clone(),
         args.flags.clone(),
     );
-    let mut served = listeners.serve(&config.admin, &admin, doctor, remover);
+    let (reload, reload_requests) = reload_route::router(node.clone());
+    let mut served = listeners.serve(&config.admin, &admin, doctor.merge(reload), remover);
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
 
@@ -161,7 +162,7 @@ pub(super) async fn run(
     });
     let running = Running { node, reloader, reload_error };
     let end = tokio::select! {
-        end = running.until_end(&mut signals, has_started, args) => end,
+        end = running.until_end(&mut signals, reload_requests, has_started, args) => end,
         panic = first_panic(&mut tasks) => End::Panicked(panic),
         panic = served.panicked() => End::Panicked(panic),
     };
@@ -272,6 +273,17 @@ fn announce(
     }
 }
 
+/// Waits for a reason to reload, and returns the request if it is not SIGHUP.
+async fn next_reload(
+    hang_up: &mut Signal,
+    requests: &mut mpsc::Receiver<reload_route::Request>,
+) -> Option<reload_route::Request> {
+    tokio::select! {
+        _ = hang_up.recv() => None,
+        Some(request) = requests.recv() => Some(request),
+    }
+}
+
 /// The running node.
 struct Running {
     node: ChitchatHandle,
@@ -284,6 +296,7 @@ impl Running {
     async fn until_end(
         &self,
         signals: &mut Signals,
+        mut reload_requests: mpsc::Receiver<reload_route::Request>,
         mut started: oneshot::Receiver<()>,
         args: &Args,
     ) -> End {
@@ -306,8 +319,9 @@ impl Running {
         let interval = node.gossip_interval();
         let mut progress = Progress::new(interval, Instant::now());
         let mut has_started = false;
-        // A further SIGHUP waits for the running reload.
+        // A further SIGHUP or request waits for the running reload.
         let mut reloading = JoinSet::new();
+        let mut requester = None;
 
         loop {
             tokio::select! {
@@ -318,7 +332,10 @@ impl Running {
                     has_started = true;
                     service::ready();
                 }
-                _ = signals.hang_up.recv(), if reloading.is_empty() => {
+                request = next_reload(&mut signals.hang_up, &mut reload_requests),
+                    if reloading.is_empty() =>
+                {
+                    requester = request;
                     if has_started {
                         service::reloading();
                     }
@@ -326,9 +343,13 @@ impl Running {
                 }
                 Some(ended) = reloading.join_next() => {
                     let outcome = ended.unwrap_or_else(|panic| Err(panic.to_string()));
-                    self.reload_error.send_replace(outcome.err());
+                    self.reload_error.send_replace(outcome.as_ref().err().cloned());
                     if has_started {
                         service::ready();
+                    }
+                    if let Some(requester) = requester.take() {
+                        // The client may have gone.
+                        let _ = requester.send(outcome);
                     }
                 }
                 _ = signals.terminate.recv() => return End::Signal,

@@ -10,6 +10,8 @@ mod keys;
 mod leave;
 mod members;
 mod ready;
+mod reload;
+mod trust;
 mod values;
 mod watch;
 
@@ -33,6 +35,8 @@ pub(crate) enum Command {
     Leave(leave::LeaveArgs),
     Watch(watch::WatchArgs),
     Ready(ready::ReadyArgs),
+    Reload(reload::ReloadArgs),
+    Trust(trust::TrustArgs),
     Doctor(doctor::DoctorArgs),
     Cert(cert::CertArgs),
 }
@@ -55,6 +59,8 @@ impl Command {
             Self::Leave(args) => block_on(leave::leave(args)),
             Self::Watch(args) => block_on(watch::watch(args)),
             Self::Ready(args) => block_on(ready::ready(args)),
+            Self::Reload(args) => block_on(reload::reload(args)),
+            Self::Trust(args) => block_on(trust::trust(args)),
             Self::Doctor(args) => block_on(doctor::doctor(args)),
             Self::Cert(args) => cert::run(args),
         }

@@ -79,7 +79,7 @@ async fn examine_changes(
     let mut changed = Vec::new();
     for (names, remedy) in [
         (running.awaiting_restart(new), "restart the agent"),
-        (running.awaiting_reload(new), "reload the agent with SIGHUP, and check its log"),
+        (running.awaiting_reload(new), "reload the agent"),
     ] {
         if !names.is_empty() {
             let text = format!("changes to `{}` are not in effect; {remedy}", names.join("`, `"));

@@ -32,6 +32,8 @@ pub(crate) enum Command {
     Leave(NeedsUnix),
     Watch(NeedsUnix),
     Ready(NeedsUnix),
+    Reload(NeedsUnix),
+    Trust(NeedsUnix),
     Doctor(NeedsUnix),
     Cert(NeedsUnix),
     /// Run a node of the demo, with settings in JSON.

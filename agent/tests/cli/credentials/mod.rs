@@ -6,5 +6,6 @@ mod leaks;
 #[cfg(target_os = "linux")]
 mod mounts;
 mod revocation;
+mod rotation;
 mod secret;
 mod unsigned;

@@ -58,7 +58,7 @@ fn the_steps_for_a_first_revocation_remove_the_member() {
 
     shell(script_after("with the CA from above"));
     write_config(directory, "node-2", quote("The first time, set `", "`"));
-    agent.process.signal(quote("send the agent `SIG", "`"));
+    agent.run(&[quote("`[tls]`, and run `chitchat ", "`")]).success();
 
     block_until("it is gone", || agent.run(&check).code == Some(4));
 }

@@ -16,15 +16,15 @@ use crate::process::{Ended, Running, chitchat, run};
 use crate::storage::state::has_peer;
 
 const SECRET_FILE: &str = "secret_file = 'secret'\n";
-const CA: &str = "tls.ca = 'ca.pem'\n";
-const CERTIFICATE: &str = "tls.cert = 'cert.pem'\ntls.key = 'key.pem'\n";
+pub(super) const CA: &str = "tls.ca = 'ca.pem'\n";
+pub(super) const CERTIFICATE: &str = "tls.cert = 'cert.pem'\ntls.key = 'key.pem'\n";
 
 /// With its line break.
-fn new_secret() -> String {
+pub(super) fn new_secret() -> String {
     run(&mut chitchat(["secret"])).success()
 }
 
-fn folder_with(config: &str, secret: &str) -> TempDir {
+pub(super) fn folder_with(config: &str, secret: &str) -> TempDir {
     let folder = crate::short_folder();
     fs::write(folder.path().join("config"), config).expect("written");
     fs::write(folder.path().join("secret"), secret).expect("written");
@@ -38,19 +38,24 @@ fn agent(folder: &Path, node: &str) -> Command {
     command
 }
 
-struct Member {
-    id: &'static str,
+pub(super) struct Member {
+    pub(super) id: &'static str,
     addr: String,
-    process: Running,
-    folder: TempDir,
+    pub(super) process: Running,
+    pub(super) folder: TempDir,
 }
 
 impl Member {
-    fn start(id: &'static str, transport: &str, secret: &str, seed: Option<&Member>) -> Member {
+    pub(super) fn start(
+        id: &'static str,
+        transport: &str,
+        secret: &str,
+        seed: Option<&Member>,
+    ) -> Member {
         Member::start_in(folder_with(SECRET_FILE, secret), id, transport, seed)
     }
 
-    fn start_in(
+    pub(super) fn start_in(
         folder: TempDir,
         id: &'static str,
         transport: &str,
@@ -64,13 +69,13 @@ impl Member {
         Member { id, addr, process, folder }
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = chitchat(args);
         command.arg("--socket").arg(self.folder.path().join("socket"));
         command
     }
 
-    fn run(&self, args: &[&str]) -> Ended {
+    pub(super) fn run(&self, args: &[&str]) -> Ended {
         run(&mut self.command(args))
     }
 
@@ -91,18 +96,18 @@ impl Member {
 }
 
 /// Three members, and all events that each of them has.
-struct Cluster {
-    members: [Member; 3],
+pub(super) struct Cluster {
+    pub(super) members: [Member; 3],
     watchers: [Running; 3],
     writes: usize,
 }
 
 impl Cluster {
-    fn start(transport: &str, secret: &str) -> Cluster {
+    pub(super) fn start(transport: &str, secret: &str) -> Cluster {
         Cluster::start_with(|id, seed| Member::start(id, transport, secret, seed))
     }
 
-    fn start_with(start: impl Fn(&'static str, Option<&Member>) -> Member) -> Cluster {
+    pub(super) fn start_with(start: impl Fn(&'static str, Option<&Member>) -> Member) -> Cluster {
         let a = start("a", None);
         let [b, c] = ["b", "c"].map(|id| start(id, Some(&a)));
         let members = [a, b, c];
@@ -136,7 +141,7 @@ impl Cluster {
     }
 
     /// Every member writes, and no member loses anything before it has read all these writes.
-    fn assert_nothing_was_lost(&mut self) {
+    pub(super) fn assert_nothing_was_lost(&mut self) {
         self.writes += 1;
         for member in &self.members {
             member.run(&["set", "step", &self.writes.to_string()]).success();

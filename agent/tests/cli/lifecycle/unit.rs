@@ -1,38 +1,48 @@
 //! The commands in the systemd unit.
 
 use std::fs;
-use std::process::Command;
 
 use crate::agent::Agent;
-use crate::process::{Ended, run};
+use crate::process::{Ended, chitchat, run};
 use crate::settings::config::Folder;
 
 const UNIT: &str = include_str!("../../../../deploy/systemd/chitchat.service");
 const VALID: &str = "cluster = 'test'\ntransport = 'udp'\ninsecure = true\nkeys.role = 'private'";
 
-/// Runs the unit's reload commands until one fails, as systemd does.
-fn reload(agent: &Agent, config: &Folder) -> Ended {
-    let commands: Vec<_> =
-        UNIT.lines().filter_map(|line| line.strip_prefix("ExecReload=")).collect();
-    let script = commands.join(" && ").replace("$$", "$");
-    let script = script.replace("/usr/local/bin/chitchat", env!("CARGO_BIN_EXE_chitchat"));
-
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", &script]).env_clear().env("MAINPID", agent.process.id().to_string());
-    // A reload does not need a state directory that can be written.
-    shell.env("CHITCHAT_STATE_DIR", config.file().join("state"));
-    run(shell.env("CHITCHAT_CONFIG", config.file()))
+/// Runs the unit's reload command.
+fn reload(agent: &Agent) -> Ended {
+    let prefix = "ExecReload=/usr/local/bin/chitchat ";
+    let arguments = UNIT.lines().find_map(|line| line.strip_prefix(prefix)).expect("a command");
+    run(chitchat(arguments.split(' ')).env("CHITCHAT_ADMIN_SOCKET", agent.socket()))
 }
 
 #[test]
-fn a_reload_fails_if_the_file_is_invalid_and_logs_no_values() {
+fn a_reload_fails_if_the_agent_rejects_the_file_and_logs_no_values() {
     let config = Folder::with("");
     let agent = Agent::start("a", &["--config", config.file().to_str().expect("text")]);
+    let edit = |more: &str| fs::write(config.file(), format!("{VALID}\n{more}")).expect("written");
 
-    fs::write(config.file(), format!("{VALID}\nsedes = []")).expect("written");
-    assert!(reload(&agent, &config).failure(2).contains("`seeds`"));
+    edit("sedes = []");
+    assert!(reload(&agent).failure(1).contains("`seeds`"));
 
-    fs::write(config.file(), VALID).expect("written");
-    assert_eq!(reload(&agent, &config).success(), "");
-    agent.until(&["members", "a", "--json"], |node| node["keys"]["role"] == "private");
+    // This file is valid, but the key exceeds the limit that the agent was started with.
+    edit(&format!("limits.max_key_len = 4000\nkeys.{} = 'x'", "k".repeat(2_000)));
+    assert!(reload(&agent).failure(1).contains("max_key_len"));
+
+    edit("");
+    let reloaded = reload(&agent);
+    assert_eq!((reloaded.code, &*reloaded.out, &*reloaded.err), (Some(0), "", ""));
+    assert_eq!(agent.keys_of("a")["role"], "private");
+}
+
+#[test]
+fn a_reload_names_the_settings_that_need_a_restart_and_is_only_served_on_the_socket() {
+    let config = Folder::with("");
+    let agent = Agent::start("a", &["--config", config.file().to_str().expect("text")]);
+    fs::write(config.file(), "fanout = 7").expect("written");
+
+    let reloaded = agent.run(&["reload", "--json"]);
+    assert!(reloaded.err.contains("`fanout` take effect after a restart"), "{reloaded:?}");
+    assert_eq!(reloaded.json()["awaiting_restart"][0], "fanout");
+    assert!(agent.run_over_http(&["reload"]).failure(1).contains("read-only"));
 }

@@ -1,0 +1,193 @@
+//! `chitchat trust`, and the scripts for rotations in docs/certificates.md.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use chitchat::tls::ClusterCa;
+use chitchat_test_support::process::output;
+use chitchat_test_support::size::quick_or_full;
+use serde_json::Value;
+
+use super::secret::{CA, CERTIFICATE, Cluster, Member, folder_with, new_secret};
+use crate::process::{Running, chitchat, run};
+
+const MANUAL: &str = include_str!("../../../../docs/certificates.md");
+
+/// Runs a command in the directory of a member, which stands for `/etc/chitchat` on its host.
+const SSH: &str = r#"#!/bin/sh
+cd "hosts/$1" && CHITCHAT_ADMIN_SOCKET=./socket exec sh -c "$(echo "$2" | sed 's|/etc/chitchat/|./|g')"
+"#;
+
+#[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
+fn lacks(program: &str, argument: &str) -> bool {
+    let is_missing = output(Command::new(program).arg(argument)).is_err();
+    if is_missing {
+        eprintln!("skipped: {program} is not installed");
+    }
+    is_missing
+}
+
+/// Runs the first script under a heading on the host of the first member.
+fn run_script(heading: &str, cluster: &Cluster, directory: &Path) {
+    let (_, section) = MANUAL.split_once(heading).expect("the heading");
+    let (_, script) = section.split_once("```sh\n").expect("a script");
+    let (script, _) = script.split_once("```").expect("its end");
+    assert!(!script.contains("sleep"));
+
+    fs::create_dir(directory.join("hosts")).expect("created");
+    for Member { id, folder, .. } in &cluster.members {
+        std::os::unix::fs::symlink(folder, directory.join("hosts").join(id)).expect("a link");
+    }
+    let ssh = directory.join("ssh");
+    fs::write(&ssh, SSH).expect("written");
+    fs::set_permissions(ssh, fs::Permissions::from_mode(0o755)).expect("changed");
+
+    let binaries = Path::new(env!("CARGO_BIN_EXE_chitchat")).parent().expect("a directory");
+    let path = std::env::var("PATH").expect("a path");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).current_dir(directory).env_clear().env("HOSTS", "a b c");
+    shell.env("PATH", format!("{}:{}:{path}", directory.display(), binaries.display()));
+
+    let ended = run(shell.env("CHITCHAT_ADMIN_SOCKET", directory.join("hosts/a/socket")));
+    assert!(ended.code == Some(0) && !ended.err.contains("warning"), "{ended:?}");
+}
+
+fn only_id(member: &Member) -> String {
+    let trust = member.run(&["trust", "--json"]).json();
+    let [only] = &trust["authorities"].as_array().expect("a list")[..] else { panic!("{trust}") };
+    only["id"].as_str().expect("an id").to_owned()
+}
+
+/// Checks that only a new authority is left, and that the members did not notice anything else.
+fn assert_rotated(mut cluster: Cluster, old_id: &str) {
+    cluster.assert_nothing_was_lost();
+    for member in &cluster.members {
+        assert_ne!(only_id(member), old_id);
+    }
+
+    for member in &mut cluster.members {
+        fs::write(member.folder.path().join("config"), "end_of_test = 1").expect("written");
+        member.run(&["reload"]).failure(1);
+
+        let log = std::iter::repeat_with(|| member.process.log_line(""));
+        let log: Vec<_> = log.take_while(|line| !line.contains("end_of_test")).collect();
+        let rotation = log.iter().skip_while(|line| !line.contains("reloaded"));
+        // Other tests share the machine.
+        let is_about_load = |line: &str| line.contains("CPU time") || line.contains("did not run");
+        let mut lines = rotation.filter(|line| !is_about_load(line));
+        assert!(!lines.any(|line| line.contains("WARN") || line.contains("ERROR")), "{log:#?}");
+    }
+}
+
+#[test]
+fn the_script_rotates_a_secret_without_a_warning_or_a_lost_member() {
+    if lacks("jq", "--version") {
+        return;
+    }
+
+    for transport in quick_or_full(vec!["quic"], vec!["quic", "tcp-tls", "auto"]) {
+        let (secret, directory) = (new_secret(), crate::short_folder());
+        fs::write(directory.path().join("old"), secret.trim_end()).expect("written");
+        let cluster = Cluster::start(transport, &secret);
+        let old_id = only_id(&cluster.members[0]);
+
+        run_script("### Rotating a secret\n", &cluster, directory.path());
+
+        assert_rotated(cluster, &old_id);
+    }
+}
+
+#[test]
+fn the_script_replaces_a_ca_without_a_warning_or_a_lost_member() {
+    if lacks("openssl", "version") {
+        return;
+    }
+
+    for transport in quick_or_full(vec!["tcp-tls"], vec!["quic", "tcp-tls", "auto"]) {
+        let [old, new] = [(); 2].map(|()| ClusterCa::generate("test").expect("a CA"));
+        let directory = crate::short_folder();
+        for (name, ca) in [("old", &old), ("new", &new)] {
+            let directory = directory.path().join(name);
+            for id in ["a", "b", "c"] {
+                fs::create_dir_all(directory.join(id)).expect("created");
+                ca.issue(id).expect("issued").write_pem_files(directory.join(id)).expect("written");
+            }
+            fs::write(directory.join("ca.pem"), ca.certificate_pem()).expect("written");
+        }
+        let cluster = Cluster::start_with(|id, seed| {
+            let folder = folder_with(&[CA, CERTIFICATE].concat(), "");
+            old.issue(id).expect("issued").write_pem_files(&folder).expect("written");
+            Member::start_in(folder, id, transport, seed)
+        });
+        let old_id = only_id(&cluster.members[0]);
+
+        run_script("### The CA\n", &cluster, directory.path());
+
+        assert_rotated(cluster, &old_id);
+    }
+}
+
+#[test]
+fn each_wait_lasts_until_the_last_live_member_is_done_and_names_the_dead() {
+    let (old, new) = (new_secret(), new_secret());
+    let [a, b, mut c] = Cluster::start("quic", &old).members;
+    let old_id = only_id(&a);
+    let deploy = |member: &Member, secrets: [&str; 2]| {
+        fs::write(member.folder.path().join("secret"), secrets.concat()).expect("written");
+        member.run(&["reload"]).success();
+    };
+
+    deploy(&a, [&old, &new]);
+    let trust = a.run(&["trust", "--json"]).json();
+    let new_id = trust["authorities"][1]["id"].as_str().expect("the reload has been announced");
+    let mut waiting = Running::start(&mut a.command(&["trust", "--trusted", new_id]));
+    waiting.log_line("is not trusted by b, c");
+    deploy(&b, [&old, &new]);
+    waiting.log_line("is not trusted by c");
+    deploy(&c, [&old, &new]);
+    assert_eq!(waiting.wait(), Some(0));
+
+    deploy(&a, [&new, &old]);
+    deploy(&b, [&new, &old]);
+    let mut waiting = Running::start(&mut a.command(&["trust", "--json", "--unused", &old_id]));
+    waiting.log_line("is used by c");
+    c.process.kill();
+    waiting.log_line("were not counted, so update them before they return: c");
+    assert_eq!(waiting.wait(), Some(0));
+
+    let table = a.run(&["trust"]).success();
+    let row = table.lines().find(|line| line.starts_with(&old_id)).expect("a row");
+    assert!(row.contains("2 of 2") && row.ends_with("0 of 2"), "{table}");
+}
+
+#[test]
+fn a_wrong_id_is_an_error_that_does_not_repeat_a_secret() {
+    let secret = new_secret();
+    let member = Member::start("a", "quic", &secret, None);
+
+    let unknown = member.run(&["trust", "--unused", "0123abcd"]);
+    assert!(unknown.code == Some(4) && unknown.err.contains("compare the id"), "{unknown:?}");
+    for id in ["", "null", "AA:01", secret.trim_end()] {
+        let error = member.run(&["trust", &format!("--trusted={id}")]).failure(2);
+        assert!(!error.contains(secret.trim_end()), "{error}");
+    }
+}
+
+#[test]
+fn a_node_that_has_not_found_its_cluster_keeps_waiting() {
+    let (_socket, nobody) = crate::agent::silent_address();
+    let folder = crate::short_folder();
+    let mut command = crate::agent::command(folder.path(), "a");
+    command.args(["--transport=quic", "--seeds", &nobody]).env("CHITCHAT_SECRET", new_secret());
+    let agent = crate::agent::Agent::start_command(&mut command, folder);
+    let trust: Value = serde_json::from_str(&agent.get("/v1/trust?wait=false")).expect("JSON");
+    let id = trust["authorities"][0]["id"].as_str().expect("an id");
+
+    let mut command = chitchat(["trust", "--trusted", id, "--socket"]);
+    let mut waiting = Running::start(command.arg(agent.socket()));
+
+    // Without "yet", the node has given up, and counts as caught up.
+    waiting.log_line("waiting: no seed has responded (");
+}
