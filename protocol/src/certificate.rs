@@ -75,8 +75,12 @@ impl CertificateInfo {
             text.push_str(issuer);
         }
 
+        // In a large bundle of CAs, the issuer must not be among those that are left out.
+        let issuer = self.issuer.as_ref().and_then(|it| self.trust_anchors.get_key_value(it));
+        let others = || self.trust_anchors.iter().filter(|anchor| Some(*anchor) != issuer);
+        let anchors = || issuer.into_iter().chain(others()).take(MAX_TRUST_ANCHORS);
+
         // The subjects share equally what the rest of the text leaves of the size limit.
-        let anchors = || self.trust_anchors.iter().take(MAX_TRUST_ANCHORS);
         let separators_len = "\n ".len();
         let fixed_len: usize =
             anchors().map(|(fingerprint, _)| fingerprint.len() + separators_len).sum();
@@ -174,5 +178,14 @@ mod tests {
         let many: String = (0..1_000).map(|number| format!("\n{number:04} x")).collect();
         let many = CertificateInfo::decode(&format!("1{many}")).unwrap();
         assert_eq!(many.trust_anchors.len(), MAX_TRUST_ANCHORS);
+    }
+
+    #[test]
+    fn the_issuer_is_announced_however_many_cas_are_trusted() {
+        let anchors = (10..50).map(|number| (number.to_string(), "CN=ca".to_owned())).collect();
+        let info = CertificateInfo::new(SystemTime::UNIX_EPOCH, anchors, Some("49".to_owned()));
+
+        let announced = CertificateInfo::decode(&info.encode()).unwrap().trust_anchors;
+        assert!(announced.len() == MAX_TRUST_ANCHORS && announced.contains_key("49"));
     }
 }

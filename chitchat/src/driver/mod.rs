@@ -348,10 +348,10 @@ impl Driver {
 
         let mut core = self.shared.core()?;
         if let Some(notary) = notary {
-            // CAs or revocation lists may have changed, or this node's own certificate.
+            // CAs or revocation lists may have changed, or this node's own certificate. `issue`
+            // announces the latter.
             core.node.set_notary(notary, now);
-        }
-        if let Some(certificate) = certificate {
+        } else if let Some(certificate) = certificate {
             core.node.set_certificate(certificate, now);
         }
         Ok(())
@@ -470,15 +470,27 @@ impl Driver {
         Ok(())
     }
 
-    /// Gets this node's credential in the background.
+    /// Gets this node's credential in the background, and announces its certificate together with it.
+    ///
+    /// An earlier announcement would tell operators that the old CA is unused, while the node's state
+    /// still depends on it.
     fn issue(&mut self, claim: Vec<u8>, notary: Arc<dyn Notary>) {
         let shared = Arc::clone(&self.shared);
+        let sender = Arc::clone(&self.sender);
+        let certificate = sender.certificate();
         self.tasks.spawn(async move {
             let issued =
                 issue_credential(notary, claim.clone()).instrument(shared.span.clone()).await;
+            // After another reload, the credential for that one brings its own announcement.
+            let is_current = issued.is_ok() && certificate == sender.certificate();
+
             // If the node has ended, the credential is not needed.
             if let Ok(mut core) = shared.core() {
-                core.node.set_credential(&claim, issued, shared.clock.now());
+                let now = shared.clock.now();
+                core.node.set_credential(&claim, issued, now);
+                if let Some(certificate) = certificate.filter(|_| is_current) {
+                    core.node.set_certificate(certificate, now);
+                }
             }
             shared.wake.notify_one();
         });
