@@ -246,7 +246,8 @@ impl Database {
 
         let connection = connect(&file, "", OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         let settings = format!(
-            "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_mode = WAL; {SETTINGS}"
+            "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA journal_mode = WAL; \
+             PRAGMA secure_delete = ON; {SETTINGS}"
         );
         connection.execute_batch(&settings).map_err(convert)?;
         Ok(Database { connection, file, inode })
