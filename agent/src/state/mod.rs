@@ -56,20 +56,28 @@ impl State {
         tracing::info!(path = ?location.shown(), "opening the state directory");
 
         let owner = Owner::of(config, tls);
-        let (directory, rows, is_declined) = match read(&location, &owner) {
-            Ok(Some((directory, rows))) => (Some(directory), rows, false),
-            Ok(None) => (None, Vec::new(), false),
+        let (directory, rows, former, is_declined) = match read(&location, &owner) {
+            Ok(Some((directory, rows, former))) => (Some(directory), rows, former, false),
+            Ok(None) => (None, Vec::new(), None, false),
             Err(error) if location.is_default() => {
                 let reason = location.explain(&error);
                 tracing::warn!(reason, "cannot read the stored keys: starting without them");
-                (None, Vec::new(), true)
+                (None, Vec::new(), None, true)
             }
             Err(error) => return Err(Failure::failed(location.explain(&error))),
         };
 
+        // The node may have been moved to another cluster, which its old peers would merge with theirs.
+        let has_moved = location.is_default()
+            && former.is_some_and(|former| former.has_other_seeds_than(&owner));
+
         let found = Found { directory, is_declined, rows: &rows };
         let store = Arc::new(Store::new(location, owner, config.keys.clone(), found));
-        Ok(Some(State { peers: StoredPeers::new(Arc::clone(&store), &rows), store, rows }))
+        let mut peers = StoredPeers::new(Arc::clone(&store), &rows);
+        if has_moved {
+            peers.stop_seeking();
+        }
+        Ok(Some(State { peers, store, rows }))
     }
 
     /// Combines the configured and the stored keys. `complete` adds those of the agent itself.
@@ -85,8 +93,11 @@ impl State {
     }
 }
 
+/// The locked directory, its rows, and the owner that it names.
+type Opened = (Directory, Vec<Row>, Option<Owner>);
+
 /// `None` if a default directory does not exist yet.
-fn read(location: &Location, owner: &Owner) -> io::Result<Option<(Directory, Vec<Row>)>> {
+fn read(location: &Location, owner: &Owner) -> io::Result<Option<Opened>> {
     let directory = match location {
         Location::Configured(_) => Directory::create(location)?,
         Location::Default(Some(path)) if path.exists() => wait_for_lock(location)?,
@@ -98,7 +109,7 @@ fn read(location: &Location, owner: &Owner) -> io::Result<Option<(Directory, Vec
     for reason in damage {
         tracing::warn!(reason, "a state file is damaged: starting with what is intact");
     }
-    Ok(Some((directory, rows)))
+    Ok(Some((directory, rows, claim.named().cloned())))
 }
 
 fn wait_for_lock(location: &Location) -> io::Result<Directory> {

@@ -39,9 +39,12 @@ struct ClusterTraits {
 impl ClusterTraits {
     /// Operators replace a secret, or the seeds, but hardly all of both in one step.
     fn is_unrelated_to(&self, other: &ClusterTraits) -> bool {
-        let is_replaced = |old: &BTreeSet<String>, new| old != new && old.is_disjoint(new);
         is_replaced(&self.cas, &other.cas) && is_replaced(&self.seeds, &other.seeds)
     }
+}
+
+fn is_replaced(old: &BTreeSet<String>, new: &BTreeSet<String>) -> bool {
+    old != new && old.is_disjoint(new)
 }
 
 impl fmt::Display for Owner {
@@ -71,6 +74,12 @@ impl Owner {
     fn is_same_node(&self, other: &Owner) -> bool {
         let traits = Option::zip(self.traits.as_ref(), other.traits.as_ref());
         self.has_ids_of(other) && !traits.is_some_and(|(own, other)| own.is_unrelated_to(other))
+    }
+
+    /// Whether the two have no configured seed in common, although one of them has some.
+    pub(super) fn has_other_seeds_than(&self, other: &Owner) -> bool {
+        let traits = Option::zip(self.traits.as_ref(), other.traits.as_ref());
+        traits.is_some_and(|(own, other)| is_replaced(&own.seeds, &other.seeds))
     }
 
     /// Describes it to a node that is not the same.

@@ -10,7 +10,7 @@
 //!
 //! Nobody has asked for a default directory, so its peers count for less. Those on loopback belong to
 //! an experiment, and are not stored. The others are soon *dismissed* as seeds, and only contacted now
-//! and then.
+//! and then. They are dropped if the node starts with entirely different seeds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -91,6 +91,11 @@ impl StoredPeers {
             remover: PeerRemover(remover),
             removals,
         }
+    }
+
+    /// Gives up the peers of the last run. They are removed from the store once the node runs.
+    pub(super) fn stop_seeking(&mut self) {
+        self.missing.clear();
     }
 
     pub(crate) fn remover(&self) -> PeerRemover {

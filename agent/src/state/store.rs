@@ -322,8 +322,9 @@ impl KeyStore for Store {
     ) -> io::Result<()> {
         self.record_fault(self.write_group(writes, apply)).map_err(|error| {
             io::Error::other(format!(
-                "{}, so no key is changed; check its free space and permissions, set `state_dir` to \
-                 another directory or to /dev/null, or set the key with --ttl",
+                "{}, so no key is changed; check its free space and permissions, or set `state_dir` \
+                 to another directory or to /dev/null. A key that is not stored yet can still be \
+                 set with --ttl",
                 self.location.describe(&error)
             ))
         })

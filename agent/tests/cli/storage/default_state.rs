@@ -8,6 +8,7 @@ use std::process::Command;
 use chitchat_admin::api::NodeCondition;
 use chitchat_test_support::wait::block_until;
 use serde_json::json;
+use tempfile::TempDir;
 
 use crate::agent::{Agent, command};
 use crate::process::{Ended, Running, chitchat, run};
@@ -94,17 +95,51 @@ fn storing_can_be_turned_off_but_not_by_an_empty_setting() {
 }
 
 /// The peer advertises an IPv6 address, to which this agent cannot send.
-#[test]
-fn other_peers_are_stored_but_soon_neither_delay_the_node_nor_raise_a_problem() {
+fn has_remote_peer(home: &Path) -> bool {
+    let parent = home.join(".local/state/chitchat");
+    parent.exists() && paths(&parent).iter().any(|it| has_peer(it, "2001:db8::2") == Some(true))
+}
+
+/// The home of an agent without seeds, which has stored a peer that is not on loopback.
+fn home_with_remote_peer() -> TempDir {
     let home = crate::short_folder();
     let agent = start(home.path(), &[]);
-    let peer = Agent::start("peer", &["--seeds", agent.addr(), "--advertise=[2001:db8::2]:7280"]);
-    let is_stored = || {
-        let parent = home.path().join(".local/state/chitchat");
-        parent.exists() && paths(&parent).iter().any(|it| has_peer(it, "2001:db8::2") == Some(true))
-    };
-    block_until("the peer is stored", is_stored);
-    drop((agent, peer));
+    let _peer = Agent::start("peer", &["--seeds", agent.addr(), "--advertise=[2001:db8::2]:7280"]);
+    block_until("the peer is stored", || has_remote_peer(home.path()));
+    drop(agent);
+    home
+}
+
+#[test]
+fn a_node_with_other_seeds_does_not_merge_its_old_cluster_with_the_new_one() {
+    let home = home_with_remote_peer();
+    let seed = Agent::start("seed", &[]);
+
+    let agent = start(home.path(), &["--seeds", seed.addr()]);
+
+    assert!(!agent.get("/v1/seeds").contains("2001:db8::2"));
+    block_until("the peer is dropped", || !has_remote_peer(home.path()));
+}
+
+#[test]
+fn a_deleted_value_is_erased_from_the_disk() {
+    let home = crate::short_folder();
+    let mut agent = start(home.path(), &[]);
+    assert_stored(&agent.run(&["set", "token", &"confidential".repeat(2_000)]));
+    assert_stored(&agent.run(&["delete", "token"]));
+
+    agent.process.signal("TERM");
+    assert_eq!(agent.process.wait(), Some(0));
+
+    for path in paths(&only_directory(home.path())) {
+        let content = fs::read(&path).expect("a file");
+        assert!(!String::from_utf8_lossy(&content).contains("confidential"), "{path:?}");
+    }
+}
+
+#[test]
+fn other_peers_are_stored_but_soon_neither_delay_the_node_nor_raise_a_problem() {
+    let home = home_with_remote_peer();
 
     let agent = start(home.path(), &[]);
 
@@ -114,7 +149,7 @@ fn other_peers_are_stored_but_soon_neither_delay_the_node_nor_raise_a_problem() 
             serde_json::from_str(&agent.get("/v1/condition")).expect("JSON");
         condition.caught_up && condition.problems.is_empty()
     });
-    assert!(is_stored(), "the node keeps looking for it");
+    assert!(has_remote_peer(home.path()), "the node keeps looking for it");
 }
 
 #[test]
