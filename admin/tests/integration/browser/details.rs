@@ -29,9 +29,15 @@ async fn a_node_that_is_gone_after_a_reconnect_is_removed(browser: &Browser) {
 
     drop((a, b));
     browser.until("document.getElementById('details-error').textContent").await;
+    // Any later event would repaint the details too, so read them at the moment of the reconnect.
+    let record_state = "const [link, state] = ['link', 'details-state'].map(id => document.getElementById(id));
+        const record = () => link.textContent === 'live' && (window.atReconnect ??= state.textContent);
+        new MutationObserver(record).observe(link, { childList: true, characterData: true, subtree: true });";
+    browser.run::<()>(record_state).await;
     let _a = Process::again("a", addr, page);
 
-    browser.until("document.getElementById('details-state').textContent === 'removed'").await;
+    browser.until("window.atReconnect").await;
+    assert_eq!(browser.run::<String>("return window.atReconnect").await, "removed");
     browser.until("!document.getElementById('details-error').textContent").await;
     let details = browser.text("#details").await;
     assert!(!details.contains("Last heartbeat") && !details.contains("indexer"), "{details}");
