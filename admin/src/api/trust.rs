@@ -18,8 +18,8 @@ pub struct Trust {
     pub unknown_issuers: usize,
     /// The CAs and secrets that any live member trusts or uses, the most used first.
     pub authorities: Vec<Authority>,
-    /// The members that are dead, and therefore not counted.
-    pub dead_nodes: Vec<String>,
+    /// The members that are dead or have left, and are therefore not counted.
+    pub absent_nodes: Vec<String>,
     /// `bad` if members reject each other, and `warning` during a step of a rotation.
     pub level: Level,
     /// The state of the rotation, and what to do next, as text.

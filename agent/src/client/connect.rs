@@ -238,7 +238,10 @@ impl Target {
 
     pub(crate) fn foreign(&self) -> Failure {
         let name = self.name();
-        Failure::unreachable(format!("{name} is not the API of a chitchat node; check the address"))
+        Failure::unreachable(format!(
+            "{name} is not the API of a chitchat node, or that of an older version; check the \
+             address, or restart the agent"
+        ))
     }
 
     pub(super) fn read_only(&self) -> Failure {

@@ -22,7 +22,8 @@ const FINGERPRINT_LEN: usize = 23;
 /// Show how many live nodes trust and use each CA or secret, or wait for a step of a rotation.
 ///
 /// With --trusted or --unused, the command waits until this node has caught up, and the condition
-/// holds for every live node. Dead nodes do not count, and are named in a warning.
+/// holds for every live node. Nodes that are dead or have left do not count, and are named in a
+/// warning.
 #[derive(Args)]
 pub(crate) struct TrustArgs {
     /// Wait until every live node trusts the CA or secret with this id.
@@ -30,6 +31,9 @@ pub(crate) struct TrustArgs {
     trusted: Option<String>,
     /// Wait until no live node has a certificate from the CA or secret with this id. Exits with
     /// code 4 if no live node trusts it either, because the id is then probably wrong.
+    ///
+    /// Run this on each node, for every CA that you will drop from it. A certificate counts only for
+    /// the nearest trusted CA of its chain, not for the root above that.
     #[arg(long, value_name = "ID")]
     unused: Option<String>,
     /// Print JSON.
@@ -56,11 +60,11 @@ pub(crate) async fn trust(args: &TrustArgs) -> Result<(), Failure> {
         client.get("/v1/trust").await?
     };
 
-    if !trust.dead_nodes.is_empty() {
+    if !trust.absent_nodes.is_empty() {
         output::notice(&format!(
-            "warning: these nodes are dead and were not counted, so update them before they \
-             return: {}",
-            trust.dead_nodes.join(", ")
+            "warning: these nodes are dead or have left, and were not counted; update them before \
+             they return: {}",
+            trust.absent_nodes.join(", ")
         ));
     }
     if args.json { output::json(&trust) } else { print(&trust) }
@@ -141,7 +145,7 @@ fn with_id<'a>(id: &'a str, trust: &'a Trust) -> impl Iterator<Item = &'a Author
 
 fn distrust_of(id: &str, trust: &Trust) -> Option<String> {
     let Some(authority) = with_id(id, trust).max_by_key(|authority| authority.trusted_by) else {
-        return Some(format!("no live node trusts {id} yet"));
+        return Some(format!("no live node trusts {id} yet, among the 16 CAs that each announces"));
     };
 
     let missing = trust.live_nodes.saturating_sub(authority.trusted_by);

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use chitchat::NodeState;
+use chitchat::{NodeState, NodeStatus};
 
-use crate::api::{Authority, Certificate, StatusCause, Trust};
+use crate::api::{Authority, Certificate, Trust};
 use crate::error_response::ErrorResponse;
 use crate::routes::query::Parameters;
-use crate::routes::view::{View, cause, certificate};
+use crate::routes::view::{View, certificate};
 
 /// The subject of the CA that nodes derive from a secret is this, followed by 16 hexadecimal digits.
 const SECRET_SUBJECT: &str = "CN=chitchat secret ";
@@ -51,17 +51,12 @@ pub(crate) async fn trust(
     let node_id = |state: &Arc<NodeState>| state.id().node_id.to_string();
     let member = |state| Member { node_id: node_id(state), certificate: certificate(state) };
     let members = Vec::from_iter(snapshot.live_nodes().map(member));
+    let absent = snapshot.nodes().filter(|state| state.status() != NodeStatus::Alive);
 
-    let is_dead = |state: &&Arc<NodeState>| {
-        let has_failed = |cause| matches!(cause, StatusCause::PortClosed | StatusCause::Silent);
-        cause(state, None).is_some() && cause(state, view.health_of(state)).is_some_and(has_failed)
-    };
-    let dead_nodes = snapshot.nodes().filter(is_dead).map(node_id).collect();
-
-    Ok(Json(summarize(&members, dead_nodes)))
+    Ok(Json(summarize(&members, absent.map(node_id).collect())))
 }
 
-fn summarize(members: &[Member], dead_nodes: Vec<String>) -> Trust {
+fn summarize(members: &[Member], absent_nodes: Vec<String>) -> Trust {
     let mut by_fingerprint = BTreeMap::new();
     for certificate in members.iter().filter_map(|member| member.certificate.as_ref()) {
         for (fingerprint, subject) in &certificate.trusted_cas {
@@ -91,7 +86,7 @@ fn summarize(members: &[Member], dead_nodes: Vec<String>) -> Trust {
     let live_nodes = members.len();
     let unknown_issuers = members.iter().filter(|member| member.issuer().is_none()).count();
     let (level, advice) = advice::advise(&authorities, live_nodes);
-    Trust { live_nodes, unknown_issuers, authorities, dead_nodes, level, advice }
+    Trust { live_nodes, unknown_issuers, authorities, absent_nodes, level, advice }
 }
 
 fn new_authority(fingerprint: &str, subject: &str) -> Authority {

@@ -142,7 +142,7 @@ pub(crate) fn trust_summary(
         })
     };
     let summary = json!({
-        "live_nodes": live_nodes, "unknown_issuers": 0, "dead_nodes": [], "level": level,
+        "live_nodes": live_nodes, "unknown_issuers": 0, "absent_nodes": [], "level": level,
         "advice": advice, "authorities": Vec::from_iter(cas.iter().map(authority)),
     });
     serde_json::from_value(summary).expect("a summary")

@@ -8,6 +8,7 @@ use std::process::Command;
 use chitchat::tls::ClusterCa;
 use chitchat_test_support::process::output;
 use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::wait::block_until;
 use serde_json::Value;
 
 use super::secret::{CA, CERTIFICATE, Cluster, Member, folder_with, new_secret};
@@ -21,8 +22,8 @@ cd "hosts/$1" && CHITCHAT_ADMIN_SOCKET=./socket exec sh -c "$(echo "$2" | sed 's
 "#;
 
 #[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
-fn lacks(program: &str, argument: &str) -> bool {
-    let is_missing = output(Command::new(program).arg(argument)).is_err();
+fn lacks(program: &str) -> bool {
+    let is_missing = output(Command::new(program).arg("--version")).is_err();
     if is_missing {
         eprintln!("skipped: {program} is not installed");
     }
@@ -46,7 +47,7 @@ fn run_script(heading: &str, cluster: &Cluster, directory: &Path) {
 
     let binaries = Path::new(env!("CARGO_BIN_EXE_chitchat")).parent().expect("a directory");
     let path = std::env::var("PATH").expect("a path");
-    let mut shell = Command::new("sh");
+    let mut shell = Command::new("bash");
     shell.args(["-c", script]).current_dir(directory).env_clear().env("HOSTS", "a b c");
     shell.env("PATH", format!("{}:{}:{path}", directory.display(), binaries.display()));
 
@@ -83,7 +84,7 @@ fn assert_rotated(mut cluster: Cluster, old_id: &str) {
 
 #[test]
 fn the_script_rotates_a_secret_without_a_warning_or_a_lost_member() {
-    if lacks("jq", "--version") {
+    if lacks("jq") {
         return;
     }
 
@@ -101,7 +102,7 @@ fn the_script_rotates_a_secret_without_a_warning_or_a_lost_member() {
 
 #[test]
 fn the_script_replaces_a_ca_without_a_warning_or_a_lost_member() {
-    if lacks("openssl", "version") {
+    if lacks("jq") {
         return;
     }
 
@@ -154,12 +155,15 @@ fn each_wait_lasts_until_the_last_live_member_is_done_and_names_the_dead() {
     let mut waiting = Running::start(&mut a.command(&["trust", "--json", "--unused", &old_id]));
     waiting.log_line("is used by c");
     c.process.kill();
-    waiting.log_line("were not counted, so update them before they return: c");
+    waiting.log_line("were not counted; update them before they return: c");
     assert_eq!(waiting.wait(), Some(0));
 
     let table = a.run(&["trust"]).success();
     let row = table.lines().find(|line| line.starts_with(&old_id)).expect("a row");
     assert!(row.contains("2 of 2") && row.ends_with("0 of 2"), "{table}");
+
+    b.run(&["leave"]).success();
+    block_until("b is named too", || a.run(&["trust"]).err.contains("they return: b, c"));
 }
 
 #[test]
