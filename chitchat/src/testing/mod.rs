@@ -76,7 +76,6 @@
 
 #![allow(clippy::panic, clippy::missing_panics_doc, reason = "a test fails by a panic")]
 
-mod advice;
 mod builder;
 mod cluster;
 mod history;
@@ -89,7 +88,6 @@ mod seeds;
 mod state;
 mod wait;
 
-pub(crate) use advice::advice_on;
 pub use builder::ClusterBuilder;
 pub use cluster::{Cluster, Generation};
 pub use history::{HistoryEntry, Occurrence};

@@ -48,7 +48,7 @@ impl fmt::Debug for Error {
         fmt::Display::fmt(self, f)?;
 
         #[cfg(feature = "testing")]
-        f.write_str(crate::testing::advice_on(self))?;
+        f.write_str(crate::types::test_advice::advice_on(self))?;
         Ok(())
     }
 }

@@ -10,3 +10,5 @@ pub(crate) mod metrics;
 pub(crate) mod notice;
 pub(crate) mod placement;
 pub(crate) mod stats;
+#[cfg(feature = "testing")]
+mod test_advice;
