@@ -138,10 +138,15 @@ impl Reporter {
         };
         let sent_at_ms = now_ms() - broadcast.age.as_secs_f64() * 1e3;
         let expires_at = Instant::now() + broadcast.time_left;
-        self.broadcasts.push(Received { entry, sent_at_ms, expires_at });
 
-        // Old ones that arrive after a partition must not displace the latest.
-        self.broadcasts.sort_by(|a, b| b.sent_at_ms.total_cmp(&a.sent_at_ms));
+        // Old ones that arrive after a partition must not displace the latest, even if their age is
+        // underestimated.
+        let is_newer =
+            |(index, other): &(usize, &Received)| *index == 0 || other.sent_at_ms > sent_at_ms;
+        let newer = self.broadcasts.iter().enumerate().take_while(is_newer);
+        let position = if broadcast.is_late { newer.count() } else { 0 };
+
+        self.broadcasts.insert(position, Received { entry, sent_at_ms, expires_at });
         self.broadcasts.truncate(MAX_ENTRIES);
     }
 
