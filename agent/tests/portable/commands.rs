@@ -3,7 +3,7 @@
 use crate::process::{chitchat, run};
 
 const PORTABLE: [&str; 4] = ["demo", "secret", "completions", "help"];
-const FOR_UNIX: [&str; 15] = [
+const FOR_UNIX: [&str; 17] = [
     "agent",
     "members",
     "values",
@@ -17,6 +17,8 @@ const FOR_UNIX: [&str; 15] = [
     "leave",
     "watch",
     "ready",
+    "reload",
+    "trust",
     "doctor",
     "cert",
 ];

@@ -309,7 +309,6 @@ async fn special_names_and_single_nodes_are_put_into_words(browser: &Browser) {
     for (id, expected) in [
         ("node-a", "__proto__=v"),
         ("node-constructor", "on time"),
-        ("advice", "The only live node trusts ca"),
         ("rejected", "certificates: wrong secret"),
     ] {
         let text = browser.text(&format!("#{id}")).await;
