@@ -173,11 +173,11 @@ def sizes(is_smoke: bool) -> list[Job]:
 def megabyte(is_smoke: bool) -> list[Job]:
     """Each write keeps both cores busy for a moment, so only one cluster writes at a time.
 
-    With loss, the links are the limit instead, so several clusters run at a time.
+    With loss, the links are the limit instead, so four clusters run at a time.
     """
     return [
         *alternate([MEGABYTE], PAIRS, gap=31, is_smoke=is_smoke),
-        *alternate([LOSSY_MEGABYTE], dict.fromkeys(PAIRS, 3), gap=7, is_smoke=is_smoke),
+        *alternate([LOSSY_MEGABYTE], dict.fromkeys(PAIRS, 3), gap=30, is_smoke=is_smoke),
     ]
 
 
