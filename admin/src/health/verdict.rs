@@ -333,7 +333,7 @@ fn oversized_state((owner, limit): &(NodeId, &str)) -> Finding {
 
 fn stale_replica(replica: &StaleReplica, access: &Access) -> Finding {
     let StaleReplica { owner, lag, largest_key } = replica;
-    let mut details = format!("those of {owner} take {}", Span(*lag));
+    let mut details = format!("the writes of {owner} take {}", Span(*lag));
     if let Some((key, bytes)) = largest_key.as_ref().filter(|(key, _)| access.shows(key)) {
         let size = ByteSize(*bytes as u64).display().si();
         details = format!("{details}, and its largest changing key is {key:?}, with {size}");
