@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # Builds a static agent for musl, without optimization. Source it after lib.sh.
 musl=x86_64-unknown-linux-musl
-musl_build=(cargo build --locked --target "$musl" -p chitchat-agent)
+musl_build=(cargo build --locked --ignore-rust-version --target "$musl" -p chitchat-agent)
 musl_agent="$CARGO_TARGET_DIR/$musl/debug/chitchat"
 # A build for users has this source of entropy.
 unset AWS_LC_SYS_NO_JITTER_ENTROPY

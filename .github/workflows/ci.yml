@@ -28,8 +28,8 @@ jobs:
           persist-credentials: false
       - name: Install the Rust version of the Linux job
         run: |
-          rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt --no-self-update
-          rustup default 1.95.0
+          rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt --no-self-update
+          rustup default 1.100.1
       - run: cargo fmt --all --check
       - uses: Swatinem/rust-cache@v2
         with:
@@ -43,7 +43,7 @@ jobs:
     # .ci/run installs Debian packages, and its tests need network namespaces and IPv6.
     container:
       # Pinned, because each Clippy release adds warnings.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v5
@@ -51,6 +51,9 @@ jobs:
           # Some checks build the last release.
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - name: Prepare the container
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -190,8 +190,8 @@ impl<'a> Play<'a> {
         sim.tap = None;
         sim.links = Links::default();
         // Restart all nodes that have left or were killed.
-        for host in 0..HOSTS {
-            if self.left[host] {
+        for (host, &has_left) in self.left.iter().enumerate() {
+            if has_left {
                 sim.kill(host);
             }
             if sim.host(host).node().is_none() {

@@ -106,7 +106,7 @@ async fn a_small_message_overtakes_the_bulk_before_it(
         let (sender, to) = (Arc::clone(&sender), to.clone());
         let (arrived, sent) = (Arc::clone(&arrived), Arc::clone(&sent));
         async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let before = arrived.load(std::sync::atomic::Ordering::Relaxed);
                 sent.lock().unwrap().push_back((number, before, Instant::now()));
                 // Errors do not matter, because gossip repeats lost messages.

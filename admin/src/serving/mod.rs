@@ -65,7 +65,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(3);
 /// disconnects. On a Unix socket, it is dropped if the client has disconnected before it is read.
 /// A stream only ends when a write to its client fails, so send something regularly.
 ///
-/// Writes raise no SIGPIPE. On a Unix socket, that needs Rust 1.90 or later.
+/// Writes raise no SIGPIPE.
 ///
 /// Requests take CPU time from the runtime in which this is called. If strangers can connect, use
 /// [`serve_on_own_thread`].

@@ -115,7 +115,7 @@ pub(super) async fn explain_wait(client: &Client, waiting: &str) -> Infallible {
         sleep(RETRY_INTERVAL).await;
         let condition = client.get::<NodeCondition>("/v1/condition").await.ok();
         let Some(NodeCondition { caught_up: false, problems, .. }) = condition else {
-            return std::future::pending().await;
+            break;
         };
         if let Some(problem) = problems.first()
             && explained.replace(problem.kind) != Some(problem.kind)
@@ -123,4 +123,5 @@ pub(super) async fn explain_wait(client: &Client, waiting: &str) -> Infallible {
             output::notice(&format!("{waiting}: {problem}"));
         }
     }
+    std::future::pending().await
 }

@@ -22,7 +22,7 @@ impl Proxy {
         let proxy = Proxy { addr: listener.local_addr().unwrap(), routes: Routes::default() };
         let routes = Arc::clone(&proxy.routes);
         tokio::spawn(async move {
-            for turn in 0.. {
+            for turn in 0..usize::MAX {
                 let (client, _) = listener.accept().await.unwrap();
                 tokio::spawn(forward(client, Arc::clone(&routes), turn));
             }

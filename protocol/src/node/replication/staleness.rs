@@ -101,7 +101,7 @@ fn largest_key_after(copy: &LogCopy, version: u64) -> Option<(String, usize)> {
     let from = version.max(copy.version().saturating_sub(SEARCHED_VERSIONS));
     let sizes = copy.store().range(from, copy.version()).filter_map(|(_, key, entry)| {
         let key = key.as_str();
-        Some((key, entry.value()?.len())).filter(|_| !is_hidden(key, ""))
+        (!is_hidden(key, "")).then_some((key, entry.value()?.len()))
     });
 
     let (key, size) = sizes.max_by_key(|(key, size)| key.len() + size)?;
