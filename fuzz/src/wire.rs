@@ -26,7 +26,7 @@ pub fn wire_packet_with(data: &[u8], encode: impl Fn(&Packet<'_>) -> Vec<u8>) {
     let Ok(packet) = decode(data) else { return };
     let bytes = encode(&packet);
     let json = serde_json::to_vec(&packet).expect("a packet can be serialized");
-    let binary = postcard::to_stdvec(&packet).expect("a packet can be serialized");
+    let binary = postcard::to_vec(&packet).expect("a packet can be serialized");
     let from_json: Packet<'_> = serde_json::from_slice(&json).expect("its JSON can be read");
     let from_binary: Packet<'_> = postcard::from_bytes(&binary).expect("so can its postcard");
     assert!(from_json == packet && from_binary == packet, "serde has changed {packet:?}");

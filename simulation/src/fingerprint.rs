@@ -29,7 +29,7 @@ impl Fingerprint {
     /// Adds an output in a serialized form that contains no names of types or fields.
     pub(crate) fn add(&mut self, output: &impl Serialize) {
         if self.is_enabled() {
-            postcard::to_stdvec(output).expect("outputs can be serialized").hash(&mut self.hasher);
+            postcard::to_vec(output).expect("outputs can be serialized").hash(&mut self.hasher);
         }
     }
 

@@ -89,13 +89,13 @@ struct Values {
 
 impl BroadcastHandler<Member> for Values {
     type Key = Version;
-    type Error = postcard::Error;
+    type Error = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
 
     fn receive_item(
         &mut self,
         data: &[u8],
         _sender: Option<&Member>,
-    ) -> Result<Option<Version>, postcard::Error> {
+    ) -> Result<Option<Version>, Self::Error> {
         let Update { version, node_id, value } = postcard::from_bytes(data)?;
         let newest = self.newest.entry(version.owner).or_default();
         if version.number <= *newest {
@@ -228,7 +228,7 @@ impl Subject for Foca {
         let number = node.writes.fetch_add(1, Relaxed) + 1;
         let version = Version { owner: node.peer.addr, number };
         let update = Update { version, node_id: node.peer.node_id.clone(), value };
-        let update = postcard::to_stdvec(&update).expect("plain data");
+        let update = postcard::to_vec(&update).expect("plain data");
         // Goes out with the next messages.
         lock(&node.members).add_broadcast(&update).expect("a short value");
     }

@@ -9,10 +9,12 @@
 
 #![deny(clippy::arithmetic_side_effects)]
 
+use std::convert::Infallible;
 use std::num::{NonZeroU64, NonZeroU128};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::{Deserialize, Serialize};
 
 use crate::error::DecodeError;
@@ -113,14 +115,15 @@ impl<'a> Decoder<'a> {
     }
 }
 
-fn from_postcard(error: postcard::Error) -> DecodeError {
+fn from_postcard(error: DeserializerError<UnexpectedEnd, Infallible>) -> DecodeError {
+    use DeserializerError::Decode;
+    use postcard::DecodeError::{BadOption, BadUtf8, BadVarint, Pop};
+
     match error {
-        postcard::Error::DeserializeUnexpectedEnd => DecodeError::Truncated,
-        postcard::Error::DeserializeBadVarint => DecodeError::Malformed("a number is too large"),
-        postcard::Error::DeserializeBadUtf8 => DecodeError::Malformed("a string is not UTF-8"),
-        postcard::Error::DeserializeBadOption => {
-            DecodeError::Malformed("an invalid tag of an optional value")
-        }
+        Decode(Pop(_)) => DecodeError::Truncated,
+        Decode(BadVarint) => DecodeError::Malformed("a number is too large"),
+        Decode(BadUtf8) => DecodeError::Malformed("a string is not UTF-8"),
+        Decode(BadOption) => DecodeError::Malformed("an invalid tag of an optional value"),
         _ => DecodeError::Malformed("it violates the format"),
     }
 }
@@ -180,8 +183,8 @@ impl<'o> Encoder<'o> {
     }
 
     pub(super) fn put<T: Serialize + ?Sized>(&mut self, value: &T) {
-        let written = value.serialize(&mut postcard::Serializer { output: Sink(self.out) });
-        // The sink accepts everything, and no type in this module has a serializer that can fail.
+        let written = postcard::to_extend(value, self.out);
+        // A vector accepts everything, and no type in this module has a serializer that can fail.
         debug_assert!(written.is_ok(), "{written:?}");
     }
 
@@ -193,27 +196,6 @@ impl<'o> Encoder<'o> {
     /// Appends the length of a list or byte string.
     pub(super) fn put_len(&mut self, len: usize) {
         self.put(&u64::try_from(len).unwrap_or(u64::MAX));
-    }
-}
-
-/// Lets postcard append to an existing vector.
-struct Sink<'o>(&'o mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Sink<'_> {
-    type Output = ();
-
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(data);
-        Ok(())
-    }
-
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        self.0.push(data);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
     }
 }
 

@@ -303,7 +303,7 @@ proptest! {
         let packet = Packet::decode(&bytes, &DecodeLimits::default()).unwrap();
         let json = serde_json::to_string(&packet).unwrap();
         prop_assert_eq!(&serde_json::from_str::<Packet<'_>>(&json).unwrap().encode(), &bytes);
-        let binary = postcard::to_stdvec(&packet).unwrap();
+        let binary = postcard::to_vec(&packet).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<Packet<'_>>(&binary).unwrap().encode(), &bytes);
     }
 

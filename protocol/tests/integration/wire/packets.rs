@@ -42,7 +42,7 @@ fn every_golden_vector_keeps_its_bytes_through_json_and_postcard() {
         assert_eq!(Ok(packet.envelope()), Envelope::parse(&bytes));
         let json = serde_json::to_vec(&packet).unwrap();
         let from_json: Packet<'_> = serde_json::from_reader(&json[..]).unwrap();
-        let from_postcard = postcard::from_bytes(&postcard::to_stdvec(&packet).unwrap()).unwrap();
+        let from_postcard = postcard::from_bytes(&postcard::to_vec(&packet).unwrap()).unwrap();
         for read in [from_json, from_postcard] {
             assert_eq!(read, packet);
             assert_eq!(hex(&read.encode()), hex(&bytes));
@@ -95,10 +95,7 @@ fn stored_packets_keep_their_json_and_their_bytes() {
         let packet: Packet<'_> = serde_json::from_str(line).unwrap();
         let json: Value = serde_json::from_str(line).unwrap();
         assert_eq!(json!(packet), json);
-        assert_eq!(
-            postcard::from_bytes(&postcard::to_stdvec(&packet).unwrap()),
-            Ok(packet.clone())
-        );
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&packet).unwrap()), Ok(packet.clone()));
 
         // A stored packet differs from its golden vector only in the versions of the envelope.
         let Envelope { version, min_version, max_version, .. } = packet.envelope();

@@ -33,7 +33,7 @@ fn every_message_of_a_cluster_with_transfers_keeps_its_bytes() {
         let json = serde_json::to_string(&packet).unwrap();
         let from_json: Packet<'_> = serde_json::from_str(&json).unwrap();
         assert_eq!(from_json.encode(), sent.bytes, "{json}");
-        let binary = postcard::to_stdvec(&packet).unwrap();
+        let binary = postcard::to_vec(&packet).unwrap();
         let from_postcard: Packet<'_> = postcard::from_bytes(&binary).unwrap();
         assert_eq!(from_postcard.encode(), sent.bytes, "{json}");
         encodings.insert((packet.envelope().version, packet.envelope().flags));
