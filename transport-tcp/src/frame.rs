@@ -185,10 +185,7 @@ pub(crate) fn put_pong(out: &mut BytesMut) {
 
 /// Writes the last frame of a connection.
 pub(crate) fn put_goodbye(out: &mut BytesMut, code: CloseCode, reason: &str) {
-    let mut end = reason.len().min(REASON_LIMIT);
-    while !reason.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = reason.floor_char_boundary(REASON_LIMIT);
     put(out, GOODBYE, &[&[code.number()], &reason.as_bytes()[..end]]);
 }
 

@@ -54,8 +54,7 @@ pub(crate) fn string(value: Arc<str>) -> Parts {
     let mut written = 0;
     let pieces = iter::from_fn(move || {
         let rest = Some(&value[written..]).filter(|rest| !rest.is_empty())?;
-        let len = (PIECE_LEN..rest.len()).find(|len| rest.is_char_boundary(*len));
-        let piece = &rest[..len.unwrap_or(rest.len())];
+        let piece = &rest[..rest.ceil_char_boundary(PIECE_LEN)];
         written += piece.len();
         Some(serde_json::to_vec(piece).map(|quoted| quoted[1..quoted.len() - 1].to_vec()))
     });

@@ -1,12 +1,11 @@
 //! Where the state directory is, and its lock.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, FlockOperation, flock};
-use rustix::io::Errno;
+use rustix::fs::Access;
 
 use super::{files, owner};
 use crate::config::StateDir;
@@ -142,11 +141,11 @@ fn open_lock_file(folder: &Path) -> io::Result<File> {
 }
 
 fn locked(file: File) -> io::Result<File> {
-    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+    match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(Errno::WOULDBLOCK) => {
+        Err(TryLockError::WouldBlock) => {
             Err(io::Error::new(ErrorKind::ResourceBusy, "another agent uses it"))
         }
-        Err(error) => Err(error.into()),
+        Err(TryLockError::Error(error)) => Err(error),
     }
 }

@@ -9,14 +9,12 @@
 //! `--new` still applies after a start that failed.
 
 use std::collections::{HashSet, VecDeque};
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use chitchat_admin::api::Broadcast;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
@@ -230,9 +228,11 @@ fn open_locked(path: &Path) -> io::Result<File> {
 }
 
 fn lock(file: &File) -> io::Result<()> {
-    flock(file, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
-        Errno::WOULDBLOCK => io::Error::new(ErrorKind::WouldBlock, "another `watch` is using it"),
-        other => other.into(),
+    file.try_lock().map_err(|error| match error {
+        TryLockError::WouldBlock => {
+            io::Error::new(ErrorKind::WouldBlock, "another `watch` is using it")
+        }
+        TryLockError::Error(error) => error,
     })
 }
 
