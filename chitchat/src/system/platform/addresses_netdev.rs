@@ -5,7 +5,7 @@ use netdev::Interface;
 use super::{Addresses, Ipv6Flags};
 
 pub(crate) fn list_addresses() -> Addresses {
-    addresses_of(&netdev::get_interfaces())
+    addresses_of(&netdev::interfaces().collect::<Vec<_>>())
 }
 
 fn addresses_of(listed: &[Interface]) -> Addresses {
