@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use serde::Serialize;
 
 use super::links::Links;
-use super::messages::{View, now_ms};
+use super::messages::{Entry, View, now_ms};
 use super::process::Condition;
 
 #[derive(Debug, Serialize)]
@@ -56,7 +56,7 @@ impl Stranger {
 #[derive(Default)]
 pub(super) struct FirstArrivals {
     seen_at: HashMap<&'static str, HashMap<String, f64>>,
-    /// When those processes sent their broadcasts, which outlive them.
+    /// When each broadcast was sent. Its sender may end, or list newer ones instead.
     sent_at: HashMap<String, f64>,
 }
 
@@ -67,12 +67,19 @@ impl FirstArrivals {
         for entry in view.entries() {
             seen_at.entry(entry.id.clone()).or_insert(entry.seen_at_ms);
         }
+        self.record_sent(view);
+    }
 
+    fn record_sent(&mut self, view: &View) {
         let sent = view.broadcasts.iter().filter(|entry| entry.written_here);
         self.sent_at.extend(sent.map(|entry| (entry.id.clone(), entry.seen_at_ms)));
     }
 
-    pub(super) fn restore(&self, nodes: &mut [Node]) {
+    pub(super) fn restore(&mut self, nodes: &mut [Node]) {
+        for node in &*nodes {
+            self.record_sent(&node.view);
+        }
+
         for node in nodes {
             for entry in &mut node.view.broadcasts {
                 entry.written_at_ms = self.sent_at.get(&entry.id).copied();
@@ -122,15 +129,11 @@ fn add_delays(nodes: &mut [Node]) {
 }
 
 /// A node can only estimate when a broadcast was sent, so their orders may differ. This sorts them
-/// by their first appearance on any node, newest first.
+/// by their senders' times, newest first.
 fn sort_broadcasts(nodes: &mut [Node]) {
-    let mut appeared_at = HashMap::<String, f64>::new();
-    for entry in nodes.iter().flat_map(|node| &node.view.broadcasts) {
-        let at = appeared_at.entry(entry.id.clone()).or_insert(entry.seen_at_ms);
-        *at = at.min(entry.seen_at_ms);
-    }
+    let sent_at = |entry: &Entry| entry.written_at_ms.unwrap_or(entry.seen_at_ms);
     for node in nodes {
-        node.view.broadcasts.sort_by(|a, b| appeared_at[&b.id].total_cmp(&appeared_at[&a.id]));
+        node.view.broadcasts.sort_by(|a, b| sent_at(b).total_cmp(&sent_at(a)));
     }
 }
 
@@ -141,4 +144,41 @@ fn count_distinct_views(nodes: &[Node]) -> usize {
         views.insert(members.map(|(name, member)| (name, &member.checksum)).collect());
     }
     views.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node with these broadcasts: the text, the sender, and when the node first had it.
+    fn node(name: &'static str, broadcasts: &[(&str, &str, f64)]) -> Node {
+        let entry = |&(text, sender, seen_at_ms): &(&str, &str, f64)| Entry {
+            id: text.to_owned(),
+            owner: sender.to_owned(),
+            key: None,
+            value: text.to_owned(),
+            value_len: text.len(),
+            seen_at_ms,
+            written_here: sender == name,
+            written_at_ms: None,
+            delay_ms: None,
+        };
+        let view = View { broadcasts: broadcasts.iter().map(entry).collect(), ..View::default() };
+        Node { name, condition: Condition::Running, view, links: Default::default() }
+    }
+
+    #[test]
+    fn a_broadcast_that_its_sender_no_longer_lists_keeps_its_age() {
+        let mut arrivals = FirstArrivals::default();
+        arrivals.restore(&mut [node("a", &[("old", "a", 1.0)]), node("b", &[("new", "b", 2.0)])]);
+
+        let mut healed =
+            [node("a", &[("new", "b", 3.0)]), node("b", &[("new", "b", 2.0), ("old", "a", 3.0)])];
+        arrivals.restore(&mut healed);
+        add_delays(&mut healed);
+        sort_broadcasts(&mut healed);
+
+        let texts: Vec<_> = healed[1].view.broadcasts.iter().map(|entry| &entry.value).collect();
+        assert_eq!(texts, ["new", "old"]);
+    }
 }
