@@ -171,7 +171,7 @@ async fn past_outages_do_not_slow_down_a_large_message() {
 async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
     // A transfer consists of bulk, or on a slow link of a window of smaller parts.
     for (parts, len, expected_ms) in
-        [(100, 20_000, [868, 458, 295, 1_604, 491]), (20, 16_000, [508, 491, 491, 491, 492])]
+        [(100, 20_000, [868, 458, 360, 492, 491]), (20, 16_000, [508, 491, 491, 491, 491])]
     {
         let slow = LinkProfile { rate: Some(300_000), buffer: 12_000, ..link(300, 0.02) };
         let mut pair = Pair::connect(slow, 1).await;
@@ -183,7 +183,7 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
             latencies.push(pair.latency(number).await.as_millis());
         }
 
-        // A message waits in the link's queue, and may be retransmitted. None takes 2 s.
+        // A message waits in the link's queue, and may be retransmitted. None takes 1 s.
         assert_eq!(latencies, expected_ms, "{parts} parts");
         assert!(pair.receiver.stats().messages_received < parts, "the transfer is still running");
     }
