@@ -184,7 +184,7 @@ async fn supervise(close_on_drop: CloseOnDrop, driver: Driver) {
     let driver = Box::pin(async {
         tokio::select! {
             biased;
-            never = broadcasts => match never {},
+            never = broadcasts => never,
             reason = driver.run() => reason,
         }
     });

@@ -1,6 +1,5 @@
 //! Starts and stops a node.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +79,7 @@ async fn supervise(
     nodes: &Nodes,
     view: &Mutex<Chitchat>,
     mut commands: mpsc::UnboundedReceiver<Command>,
-    mut tasks: JoinSet<Infallible>,
+    mut tasks: JoinSet<!>,
 ) -> anyhow::Result<()> {
     loop {
         tokio::select! {

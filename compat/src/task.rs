@@ -1,7 +1,6 @@
 //! The task that passes the program's writes to the node, and keeps the view up to date.
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +38,7 @@ impl Writer {
         view.writes.flush(&self.node, &|_| true);
     }
 
-    async fn run(self, view: &Mutex<Chitchat>, on_write: &Notify, changed: &Notify) -> Infallible {
+    async fn run(self, view: &Mutex<Chitchat>, on_write: &Notify, changed: &Notify) -> ! {
         let runs_alongside_program = runtime_with_several_workers().is_some();
         loop {
             on_write.notified().await;
@@ -88,7 +87,7 @@ impl ViewUpdater {
         start.elapsed()
     }
 
-    pub(crate) async fn run(mut self) -> Infallible {
+    pub(crate) async fn run(mut self) -> ! {
         let view = Arc::clone(&self.view);
         let writer = self.writer.clone();
         let writes = Arc::clone(&view.lock().await.writes);
@@ -105,7 +104,7 @@ impl ViewUpdater {
         }
     }
 
-    async fn follow(&mut self, changed: &Notify) -> Infallible {
+    async fn follow(&mut self, changed: &Notify) -> ! {
         let gossip_interval = self.writer.node.gossip_interval();
         let mut watcher = self.writer.node.watcher();
         // Also update once per round: neither heartbeats nor deaths in the old cluster of a bridge
@@ -142,7 +141,7 @@ pub(crate) async fn resolve(seeds: &[String]) -> HashSet<SocketAddr> {
 pub(crate) async fn keep_resolving(
     seeds: &[String],
     addrs: watch::Sender<HashSet<SocketAddr>>,
-) -> Infallible {
+) -> ! {
     loop {
         sleep(RESOLVE_INTERVAL).await;
         addrs.send_replace(resolve(seeds).await);

@@ -4,7 +4,6 @@ mod attended;
 mod connections;
 
 use std::any::Any;
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -114,8 +113,8 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
                     request.extensions_mut().insert(OnUnixSocket);
                 }
                 let slot = Arc::clone(&slot);
-                let handler = app.call(request).unwrap_or_else(|never| match never {});
-                async move { Ok::<_, Infallible>(slot.respond(handler).await) }
+                let handler = app.call(request).unwrap_or_else(|never| never);
+                async move { Ok::<_, !>(slot.respond(handler).await) }
             });
             let connection = graceful.watch(http.serve_connection(io, service));
             // The client handles errors of the connection.

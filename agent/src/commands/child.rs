@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -64,7 +63,7 @@ impl Reaper {
     ///
     /// Poll it in the task that starts them. From another thread, it could reap one that has failed
     /// to start, for which the standard library waits itself.
-    pub(super) async fn run(&self, exits: &mut Exits) -> Infallible {
+    pub(super) async fn run(&self, exits: &mut Exits) -> ! {
         loop {
             let (pid, status) = exits.next().await;
             if let Some(sender) = self.awaited.borrow_mut().remove(&pid) {

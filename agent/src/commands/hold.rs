@@ -114,10 +114,10 @@ async fn run(mut command: Command, key: &HeldKey<'_>, args: &HoldArgs) -> io::Re
     let mut forwarder = Forwarder::new(&mut signals, pid);
     let status = tokio::select! {
         biased;
-        never = reaper.run(&mut exits) => match never {},
+        never = reaper.run(&mut exits) => never,
         status = reaper.exit_of(pid) => status.map_err(io::Error::other)?,
-        never = forwarder.run(key, args.drain) => match never {},
-        never = args.check.run(key, &reaper) => match never {},
+        never = forwarder.run(key, args.drain) => never,
+        never = args.check.run(key, &reaper) => never,
     };
     key.withdraw().await;
 

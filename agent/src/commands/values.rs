@@ -1,6 +1,5 @@
 //! `chitchat values`: prints the live nodes' values as one list, or runs a command for it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use chitchat_admin::api::Values;
@@ -89,7 +88,7 @@ async fn follow(
     client: &Client,
     path: &str,
     mut changed: impl FnMut(&Values) -> Result<(), Failure>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     // If the first attempt fails, the command ends. After that, it reconnects.
     let mut lines = client.stream(path).await?;
     note_hidden_keys(client);
@@ -120,7 +119,7 @@ async fn follow(
         };
         let gone = tokio::select! {
             gone = read => gone?,
-            never = explain_wait(client, "waiting to catch up") => match never {},
+            never = explain_wait(client, "waiting to catch up") => never,
         };
         lines = reconnect(client, path, &gone).await;
     }
@@ -132,10 +131,7 @@ fn publish(list: &Values, latest: &Sender<String>) -> Result<(), Failure> {
 }
 
 /// Runs the command for the latest list, unless the previous run has succeeded with the same.
-async fn run(
-    handler: &mut Handler<'_>,
-    mut lists: Receiver<String>,
-) -> Result<Infallible, Failure> {
+async fn run(handler: &mut Handler<'_>, mut lists: Receiver<String>) -> Result<!, Failure> {
     let mut backoff = Backoff::default();
     let mut handled = String::new();
     loop {

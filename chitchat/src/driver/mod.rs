@@ -16,7 +16,6 @@ mod relay;
 pub(crate) mod seeds;
 mod taken_address;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -591,7 +590,7 @@ fn destination(target: Target) -> Destination {
 }
 
 /// Runs the background work for broadcasts: filling the readers' queues, and relaying.
-pub(crate) async fn run_broadcasts(shared: Arc<Shared>) -> Infallible {
+pub(crate) async fn run_broadcasts(shared: Arc<Shared>) -> ! {
     let inbox = &shared.broadcasts.inbox;
     let transfers_at = |now| shared.core_even_if_closed().node.transfers(now);
     tokio::select! {

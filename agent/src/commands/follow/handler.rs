@@ -149,7 +149,7 @@ impl<'a> Handler<'a> {
 
         let ended = tokio::select! {
             ended = timeout(self.timeout, run) => ended,
-            never = lend_terminal => match never {},
+            never = lend_terminal => never,
         };
         if ended.is_err() {
             let limit = format_duration(self.timeout);

@@ -4,7 +4,6 @@ mod backoff;
 mod handler;
 mod terminal;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use chitchat_admin::api::NodeCondition;
@@ -39,7 +38,7 @@ pub(super) fn exec_timeout(text: &str) -> Result<Duration, String> {
 pub(super) async fn until_stopped(
     exec: &[String],
     exec_timeout: Duration,
-    follow: impl AsyncFnOnce(Option<&mut Handler<'_>>) -> Result<Infallible, Failure>,
+    follow: impl AsyncFnOnce(Option<&mut Handler<'_>>) -> Result<!, Failure>,
 ) -> Result<(), Failure> {
     let reaper = Reaper::default();
     let Some(handler) = Handler::new(exec, exec_timeout, &reaper) else {
@@ -53,21 +52,21 @@ pub(super) async fn until_stopped(
 
     tokio::select! {
         biased;
-        never = reaper.run(&mut exits) => match never {},
+        never = reaper.run(&mut exits) => never,
         ended = supervise(Some(handler), follow) => ended,
     }
 }
 
 async fn supervise(
     mut handler: Option<Handler<'_>>,
-    follow: impl AsyncFnOnce(Option<&mut Handler<'_>>) -> Result<Infallible, Failure>,
+    follow: impl AsyncFnOnce(Option<&mut Handler<'_>>) -> Result<!, Failure>,
 ) -> Result<(), Failure> {
     let has_handler = handler.is_some();
     let stop_signal = handler::stop_signal(has_handler);
     let ended = tokio::select! {
         biased;
         signal = stop_signal => Ok(signal),
-        followed = follow(handler.as_mut()) => followed.map(|never| match never {}),
+        followed = follow(handler.as_mut()) => followed.map(|never| never),
         Some(()) = platform::output_closed(), if !has_handler => Err(Failure::output_closed()),
     };
     if let Some(handler) = &mut handler {
@@ -109,7 +108,7 @@ pub(super) async fn reconnect<'a>(client: &'a Client, path: &str, gone: &Failure
 }
 
 /// Says what keeps the node from sending its state, for as long as something does.
-pub(super) async fn explain_wait(client: &Client, waiting: &str) -> Infallible {
+pub(super) async fn explain_wait(client: &Client, waiting: &str) -> ! {
     let mut explained = None;
     loop {
         sleep(RETRY_INTERVAL).await;

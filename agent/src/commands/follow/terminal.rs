@@ -5,7 +5,6 @@
 //! until it ends. A run that does not ask leaves the terminal to `watch` and its pipeline.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -37,7 +36,7 @@ impl Terminal {
     }
 
     /// Continues the run whenever the terminal has stopped it, for as long as this is polled.
-    pub(super) async fn keep_lending(&self) -> Infallible {
+    pub(super) async fn keep_lending(&self) -> ! {
         loop {
             sleep(POLL_INTERVAL).await;
             match self.stop_signal() {

@@ -1,6 +1,5 @@
 //! Runs the health check of the command.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
@@ -60,7 +59,7 @@ impl CheckArgs {
     }
 
     /// Repeats the check, if there is one, and applies its results to the key.
-    pub(super) async fn run(&self, key: &HeldKey<'_>, reaper: &Reaper) -> Infallible {
+    pub(super) async fn run(&self, key: &HeldKey<'_>, reaper: &Reaper) -> ! {
         loop {
             let started = Instant::now();
             let result = match (&self.check, &self.check_command) {

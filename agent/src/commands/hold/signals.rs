@@ -1,6 +1,5 @@
 //! Forwards signals to the command, and drains it before those that may stop it.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
@@ -66,7 +65,7 @@ impl<'a> Forwarder<'a> {
     }
 
     /// Cancel this once the command is reaped, because its process id can then be reused.
-    pub(super) async fn run(&mut self, key: &HeldKey<'_>, drain: Option<Duration>) -> Infallible {
+    pub(super) async fn run(&mut self, key: &HeldKey<'_>, drain: Option<Duration>) -> ! {
         loop {
             let was_terminating = self.is_terminating;
             let signal = self.next_stop_signal().await;

@@ -6,7 +6,6 @@ mod events;
 mod handled;
 mod topic;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -98,7 +97,7 @@ enum Interruption {
 async fn follow_keys(
     args: &WatchArgs,
     mut handler: Option<&mut Handler<'_>>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     let client = Client::new(&args.target);
     let wait = if args.no_wait { "&wait=false" } else { "" };
     let batches = if args.exec.is_empty() { "" } else { "&batches=true" };
@@ -125,7 +124,7 @@ async fn follow_keys(
         };
         let interruption = tokio::select! {
             interruption = follow => interruption?,
-            never = explain_wait(&client, WAITING), if !args.no_wait => match never {},
+            never = explain_wait(&client, WAITING), if !args.no_wait => never,
         };
 
         let connected = match interruption {

@@ -4,7 +4,6 @@
 //! not read, and what waited there would be lost, as it would in a restart of the agent.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 
 use chitchat::__internal::run_blocking;
 use tokio::sync::Notify;
@@ -23,7 +22,7 @@ pub(super) async fn follow(
     args: &WatchArgs,
     topic: &str,
     handler: Option<&mut Handler<'_>>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     let path = topic_path(topic)?;
     let handled = args.remember.as_deref().map(Handled::open).transpose()?.unwrap_or_default();
     // A `watch` that continues a file must get what was sent while it restarted.
@@ -42,7 +41,7 @@ async fn read(
     path: &str,
     backlog: &RefCell<Backlog>,
     added: &Notify,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     let client = Client::new(&args.target);
     // A file must list the old broadcasts, so that the next `watch` skips them too.
     let query = if args.new && args.remember.is_none() { "?new=true" } else { "" };
@@ -71,7 +70,7 @@ async fn handle(
     mut handler: Option<&mut Handler<'_>>,
     backlog: &RefCell<Backlog>,
     added: &Notify,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     loop {
         if !backlog.borrow_mut().note_oldest()? {
             added.notified().await;

@@ -20,7 +20,6 @@
 mod election;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ use crate::types::broadcast::Broadcast;
 const INTERVALS_BEFORE_RETRY: u32 = 10;
 
 /// Runs the relay. It sets no timer until a state is lost.
-pub(super) async fn keep_relaying(shared: &Shared) -> Infallible {
+pub(super) async fn keep_relaying(shared: &Shared) -> ! {
     let mut relay = Relay::new(shared);
     let losses = &shared.broadcasts.losses;
     let clock = shared.clock;

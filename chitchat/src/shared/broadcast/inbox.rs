@@ -18,7 +18,6 @@
 //! states have arrived, because those may contain even older broadcasts.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex};
@@ -321,7 +320,7 @@ impl Inbox {
     }
 
     /// Processes scans as they are queued, yielding after each slice.
-    pub(crate) async fn keep_sorting(&self) -> Infallible {
+    pub(crate) async fn keep_sorting(&self) -> ! {
         loop {
             self.wait_for(|| (!lock(&self.scans).queue.is_empty()).then_some(())).await;
             while self.sort_slice() {
@@ -334,7 +333,7 @@ impl Inbox {
     pub(crate) async fn keep_releasing(
         &self,
         transfers_at: impl Fn(Timestamp) -> Vec<TransferStatus>,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             let until = self.wait_for(|| lock(&self.sorting).held_until).await;
             loop {
