@@ -139,7 +139,7 @@ fn the_work_of_a_step_grows_neither_with_the_state_nor_with_the_parts_that_wait(
     }
 }
 
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 
 async fn start(
     network: &MemoryNetwork,

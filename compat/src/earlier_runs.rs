@@ -24,7 +24,7 @@ const MAX_BYTES: usize = 64 << 20;
 /// Approximate memory of a key or a run besides its text. Counts against [`MAX_BYTES`].
 const OVERHEAD_BYTES: usize = 512;
 /// Keeps deadlines within the range of the clock.
-const LONGEST_TTL: Duration = Duration::from_secs(365 * 86_400);
+const LONGEST_TTL: Duration = Duration::from_hours(8760);
 
 pub(crate) struct EarlierRuns {
     relayed: BroadcastStream,

@@ -23,7 +23,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// large states would lock the program out.
 const PAUSE_FACTOR: u32 = 10;
 /// How often the seeds are resolved again for [`Chitchat::seed_nodes`].
-const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
+const RESOLVE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Applies the view's queued writes to the native node.
 #[derive(Clone)]

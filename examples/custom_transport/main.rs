@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     use std::{io::Write, time::Duration, time::Instant};
     // The path of a socket has at most 103 bytes, and `TMPDIR` may be longer.
     let dir = tempfile::tempdir_in("/tmp")?;
-    let patience = Duration::from_secs(60);
+    let patience = Duration::from_mins(1);
     let (mut nodes, start) = (Vec::<chitchat::ChitchatHandle>::new(), Instant::now());
     for node_id in ["node-0", "node-1", "node-2"] {
         let config = chitchat::ChitchatConfig::builder("custom-transport", node_id)

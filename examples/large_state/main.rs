@@ -157,7 +157,7 @@ fn load(args: &Args, owner: &ChitchatHandle, keys: u64) -> Result<(usize, String
 async fn until_it_has(node: &ChitchatHandle, key: &str) -> Result<(), Failure> {
     let mut watcher = node.watcher();
     let complete = watcher.wait_for(|state| state.node(OWNER).and_then(|it| it.get(key)).is_some());
-    let complete = tokio::time::timeout(Duration::from_secs(600), complete).await;
+    let complete = tokio::time::timeout(Duration::from_mins(10), complete).await;
     complete.map_err(|_| format!("{} did not get all keys in 10 minutes", node.id()))??;
     Ok(())
 }

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 fn config(name: &str, seed: Option<&ChitchatHandle>) -> Result<ChitchatConfig> {
     let config = ChitchatConfig::builder("market", name)

@@ -26,7 +26,7 @@ type Failure = Box<dyn std::error::Error>;
 
 const CLUSTER_ID: &str = "prometheus";
 /// Timeout. Nothing takes this long, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {

@@ -154,7 +154,7 @@ async fn until(
     let since = Instant::now();
     for node in nodes {
         let mut watcher = node.watcher();
-        let seen = tokio::time::timeout(Duration::from_secs(300), watcher.wait_for(&condition));
+        let seen = tokio::time::timeout(Duration::from_mins(5), watcher.wait_for(&condition));
         seen.await.map_err(|_| format!("step {step}: {} did not see it", node.id()))??;
     }
     Ok(since.elapsed())

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::issue;
 
 /// Timeout of each step. None takes this long unless it fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 

@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use inspect::{Inspected, Tally};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {

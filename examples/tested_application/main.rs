@@ -22,7 +22,7 @@ use chitchat::{ChitchatConfig, ChitchatHandle};
 use placement::{Placement, Rules, SHARDS};
 
 const INTERVAL: Duration = Duration::from_millis(100);
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 async fn start(
     name: &str,

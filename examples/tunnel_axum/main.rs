@@ -46,7 +46,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     a.set("greeting", "hello")?;
     let mut greetings = b.watch_key("greeting", str::parse::<String>);
     let arrival = greetings.wait_for(|all| all.iter().any(|greeting| greeting.value == "hello"));
-    timeout(Duration::from_secs(60), arrival).await??;
+    timeout(Duration::from_mins(1), arrival).await??;
     println!("b received a's greeting through http://{}/gossip", a.local_addrs()[0]);
 
     // Leave while the servers are still running.

@@ -27,7 +27,7 @@ const ECHO: u8 = 1;
 
 /// Above the nodes' `idle_timeout` of 60 s. With quinn's default of 30 s, a quiet tunnel would count
 /// as a lost connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Opens a stream to a service. If you have a pool of connections, take one from there instead.
 async fn open(endpoint: &Endpoint, addr: SocketAddr, service: u8) -> Result<Stream> {
@@ -119,7 +119,7 @@ async fn main() -> Result<()> {
     a.set("greeting", "hello")?;
     let mut greetings = b.watch_key("greeting", str::parse::<String>);
     let arrival = greetings.wait_for(|all| all.iter().any(|greeting| greeting.value == "hello"));
-    timeout(Duration::from_secs(60), arrival).await??;
+    timeout(Duration::from_mins(1), arrival).await??;
     println!("b received a's greeting over a QUIC stream");
 
     let mut echo = open(&endpoint_b, a.local_addrs()[0], ECHO).await?;

@@ -86,7 +86,7 @@ impl<'a> Play<'a> {
         let link = LinkLimits::new(1_400, if has_transfers { 65_507 } else { 9_000 });
         let mut sim = Sim::cluster_with(u64::from(setting), 2, link, |config| {
             config.marked_for_deletion_grace_period = Duration::from_secs(2);
-            config.dead_node_grace_period = Some(Duration::from_secs(60));
+            config.dead_node_grace_period = Some(Duration::from_mins(1));
             config.reject_future_generations = setting & 1 == 0;
             small_limits(&mut config.limits);
             if has_transfers {

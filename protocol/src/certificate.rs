@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_and_nothing_else() {
-        let not_after = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+        let not_after = SystemTime::UNIX_EPOCH + Duration::from_hours(500000);
         let anchors = [("3F:2A", "CN=old CA"), ("AA:01", "CN=new CA, O=x")];
         let anchors = anchors.map(|(key, name)| (key.to_owned(), name.to_owned())).into();
         let info = CertificateInfo::new(not_after, anchors, Some("3F:2A".to_owned()));

@@ -139,7 +139,7 @@ impl Config {
     /// The minimum gossip interval.
     pub const MIN_INTERVAL: Duration = Duration::from_millis(10);
     /// The maximum gossip interval.
-    pub const MAX_INTERVAL: Duration = Duration::from_secs(3600);
+    pub const MAX_INTERVAL: Duration = Duration::from_hours(1);
 
     /// Creates the default configuration, which suits one data centre or several nearby ones.
     pub fn new(cluster_id: impl Into<Arc<str>>, node_id: impl Into<NodeId>) -> Config {
@@ -162,7 +162,7 @@ impl Config {
             max_interval: None,
             shared_silence_grace_period: None,
             detect_closed_ports: true,
-            marked_for_deletion_grace_period: Duration::from_secs(2 * 3600),
+            marked_for_deletion_grace_period: Duration::from_hours(2),
             dead_node_grace_period: None,
             initial_key_values: Vec::new(),
             certificate: None,
@@ -209,7 +209,7 @@ impl Config {
     /// Returns the configured [grace period](Config#structfield.dead_node_grace_period), or its
     /// default.
     pub fn dead_node_grace_period(&self) -> Duration {
-        let default = || Duration::from_secs(24 * 3600).max(self.min_dead_node_grace_period());
+        let default = || Duration::from_hours(24).max(self.min_dead_node_grace_period());
         self.dead_node_grace_period.unwrap_or_else(default)
     }
 

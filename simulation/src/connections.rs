@@ -10,7 +10,7 @@ use chitchat_protocol::Timestamp;
 use crate::HostId;
 
 /// An unused connection ends after this time, as in the transports.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE: Duration = Duration::from_mins(1);
 
 /// All connections, and the limits for new ones.
 #[derive(Clone, Debug, Default)]

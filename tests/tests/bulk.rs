@@ -19,7 +19,7 @@ use chitchat_test_support::size::quick_or_full;
 use chitchat_tests::net::{TcpRelay, TlsTcp, Wire as _};
 use tokio::time::{Instant, sleep, timeout};
 
-const GUARD: Duration = Duration::from_secs(180);
+const GUARD: Duration = Duration::from_mins(3);
 const BULK_LEN: usize = 64 << 10;
 const RATE: u64 = 100_000_000;
 const ONE_WAY: Duration = Duration::from_millis(20);

@@ -18,7 +18,7 @@ use crate::reload::reminder::Reminders;
 /// How often to check for expiry if no files are watched. The check only produces daily warnings,
 /// so a minute's delay does no harm, and checking more often would wake an idle process for
 /// nothing.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+const CLOCK_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum time between the two identical reads that confirm a changed file.
 ///
 /// If it were much shorter, both could see the same half-written file. Without this cap, a long

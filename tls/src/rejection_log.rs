@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::verify::identity::IdentityError;
 
 /// The minimum time between two warnings of one kind, since any client can cause them.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Rate-limits each kind of error separately, so that a flood of unknown clients cannot hide a
 /// revoked member.

@@ -8,7 +8,7 @@ use chitchat_transport::connections::ConnectionConfig;
 ///
 /// ```
 /// let mut config = chitchat_transport_quic::QuicConfig::default();
-/// config.connections.idle_timeout = std::time::Duration::from_secs(120);
+/// config.connections.idle_timeout = std::time::Duration::from_mins(2);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -24,7 +24,7 @@ const PROMPT_WITHIN: Duration = Duration::from_secs(1);
 const MIN_STALLS: u32 = 3;
 /// Stalls are forgotten this long after the last one, because no handshake is prompt on a very long
 /// link. With much less, a deep queue would be refilled before it has drained.
-const FORGET_AFTER: Duration = Duration::from_secs(60);
+const FORGET_AFTER: Duration = Duration::from_mins(1);
 
 /// The number of stalls since the last prompt handshake, and the time of the latest.
 #[derive(Debug, Default)]

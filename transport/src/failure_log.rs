@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// The minimum time between two summaries. A persistent error recurs with every send, so a much
 /// shorter interval would flood the log. A much longer one would delay the report of a new error.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Collects failures by name, and summarises them for the log at most once a minute.
 #[derive(Debug, Default)]

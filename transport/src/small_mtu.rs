@@ -16,11 +16,11 @@ use crate::sync::lock;
 ///
 /// Probes can find the same problem every few seconds, which would flood the log. This must be well
 /// below `VALID_FOR`, or a persistent problem would expire between two findings.
-const REPEAT_AFTER: Duration = Duration::from_secs(60);
+const REPEAT_AFTER: Duration = Duration::from_mins(1);
 /// A finding that is not repeated within this time counts as repaired. UDP pauses for up to a
 /// minute between two examinations, so this spans several of them. Much longer, and the statistics
 /// would keep blaming a path that works again.
-const VALID_FOR: Duration = Duration::from_secs(300);
+const VALID_FOR: Duration = Duration::from_mins(5);
 
 /// A network path that drops large packets but delivers small ones.
 ///

@@ -17,7 +17,7 @@ use crate::routes::query::Parameters;
 use crate::routes::view::{View, milliseconds};
 
 /// Outlasts a restart and a short outage, and is soon out of the way of readers that start later.
-const DEFAULT_TTL: Duration = Duration::from_secs(60);
+const DEFAULT_TTL: Duration = Duration::from_mins(1);
 
 /// `POST /v1/broadcasts/{topic}?ttl=30s`
 pub(crate) async fn send(

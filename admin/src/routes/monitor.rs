@@ -29,7 +29,7 @@ const MAX_TRANSFERS: usize = 10;
 /// Maximum number of rejected members in a tick. A node with a wrong secret rejects all of them.
 const MAX_REJECTIONS: usize = 100;
 /// A notice with the same text is recorded at most once in this time.
-const REPEATED_AFTER: Duration = Duration::from_secs(600);
+const REPEATED_AFTER: Duration = Duration::from_mins(10);
 
 /// Recent events and traffic.
 #[derive(Debug)]

@@ -32,7 +32,7 @@ use crate::routes::view::{View, cause, certificate, reason};
 /// Maximum number of queued events per client.
 const QUEUE_LEN: usize = 16;
 /// Clients that take longer to read the first snapshot, or the changes between two, are disconnected.
-const MAX_DELIVERY: Duration = Duration::from_secs(60);
+const MAX_DELIVERY: Duration = Duration::from_mins(1);
 /// Time without events after which a blank line is sent. Clients rely on it to detect a dead
 /// connection. The server does too, so a client that has gone keeps its place among the streams
 /// for about this long.

@@ -32,7 +32,7 @@ const MAX_KEPT_ALIVE: usize = 192;
 /// leaves enough of them for gossip over TCP.
 const MAX_STREAMS: usize = 384;
 /// Minimum time between two warnings, because refused clients keep retrying.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The tasks of open connections. Dropping it closes them.
 pub(crate) struct Connections {

@@ -110,7 +110,7 @@ pub(super) fn still_alive() {
 /// Ticks four times in the watchdog's timeout, so that the service manager tolerates a tick without
 /// progress. Without a watchdog, it ticks once a day, and nothing happens.
 pub(super) fn watchdog() -> Interval {
-    let day = Duration::from_secs(86_400);
+    let day = Duration::from_hours(24);
     let mut ticks = interval(sd_notify::watchdog_enabled().map_or(day, |limit| limit / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks

@@ -12,7 +12,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// For hosts whose clocks are slow.
-const BACKDATED: Duration = Duration::from_secs(3600);
+const BACKDATED: Duration = Duration::from_hours(1);
 
 /// Create a CA for development. Its private key is stored unencrypted.
 ///

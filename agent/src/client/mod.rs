@@ -297,7 +297,7 @@ mod tests {
         pause();
 
         let suspend = async {
-            advance(Duration::from_secs(600)).await;
+            advance(Duration::from_mins(10)).await;
             sleep(Duration::from_secs(1)).await;
         };
         tokio::select! {
@@ -307,7 +307,7 @@ mod tests {
         }
 
         let begin = Instant::now();
-        let line = timeout(Duration::from_secs(600), lines.next()).await.expect("it gives up");
+        let line = timeout(Duration::from_mins(10), lines.next()).await.expect("it gives up");
         assert!(line.unwrap_err().to_string().contains("does not respond"));
         assert_eq!(begin.elapsed().as_secs(), 45);
     }

@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const KEYS_WIDTH: usize = 60;
 
 /// A thousand years. Certificates from a shared secret end in the year 9999.
-const ENDLESS: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+const ENDLESS: Duration = Duration::from_hours(8760000);
 
 const STATUSES: [&str; 5] = ["alive", "dead", "left", "scheduled_for_deletion", "duplicate"];
 

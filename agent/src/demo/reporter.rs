@@ -16,7 +16,7 @@ const TOPIC: &str = "demo";
 /// No listing shows a key that starts with this.
 const BROADCAST_PREFIX: &str = "chitchat:broadcast/";
 /// Long enough to heal a split at leisure, and see the broadcast arrive.
-const BROADCAST_TTL: Duration = Duration::from_secs(600);
+const BROADCAST_TTL: Duration = Duration::from_mins(10);
 /// Counters change without an event, so a node reports at least this often.
 const REPORT_INTERVAL: Duration = Duration::from_millis(400);
 /// Maximum number of reported keys per member, and of reported broadcasts.

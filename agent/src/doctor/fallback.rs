@@ -110,7 +110,7 @@ mod tests {
     async fn a_proxy_without_a_backend_does_not_count_as_an_open_port() {
         // A blocking task keeps the paused clock from advancing.
         let (_release_on_drop, released) = std::sync::mpsc::channel::<()>();
-        tokio::task::spawn_blocking(move || released.recv_timeout(Duration::from_secs(60)));
+        tokio::task::spawn_blocking(move || released.recv_timeout(Duration::from_mins(1)));
         let any_port: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let proxy = TcpListener::bind(any_port).await.unwrap();
         let close = async { drop(proxy.accept().await) };

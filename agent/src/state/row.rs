@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_key_keeps_the_time_that_the_clock_leaves_and_never_gains_any() {
-        let (stop, hour) = (SystemTime::now(), Duration::from_secs(3_600));
+        let (stop, hour) = (SystemTime::now(), Duration::from_hours(1));
         let expiry = Expiry::new(2 * hour, stop);
 
         assert_eq!(expiry.time_left(stop + hour), Some(hour));

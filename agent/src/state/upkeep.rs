@@ -20,7 +20,7 @@ use crate::config::Config;
 /// The store is idle after this long without a write.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// A key with less time left is probably renewed by a program that may not survive the restart.
-const MIN_STORED_TTL: Duration = Duration::from_secs(300);
+const MIN_STORED_TTL: Duration = Duration::from_mins(5);
 /// How long the disk may delay the stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 

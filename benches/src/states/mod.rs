@@ -22,7 +22,7 @@ const CLUSTER: &str = "benches";
 /// Length of a key: a prefix and 32 hexadecimal digits.
 const KEY: usize = 36;
 const PREFIX: &str = "key/";
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Entries of `size` bytes. The keys depend only on their number, and the values on `seed`.
 fn entries(count: usize, size: usize, seed: u64) -> Vec<(String, String)> {

@@ -16,7 +16,7 @@ use crate::subject::{NodeSpec, OnChange, Peer, Subject, TransportKind};
 /// A seed that is not there yet is asked again after this.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Longer than joining takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 pub(crate) struct Memberlist;
 

@@ -28,8 +28,8 @@ use crate::workloads::false_positives::FaultyCluster;
 /// As in what it is built into: the library has no default for users.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// As by default in what it is built into, and in ours.
-const DEAD_GRACE: Duration = Duration::from_secs(24 * 3_600);
-const TOMBSTONE_GRACE: Duration = Duration::from_secs(2 * 3_600);
+const DEAD_GRACE: Duration = Duration::from_hours(24);
+const TOMBSTONE_GRACE: Duration = Duration::from_hours(2);
 
 /// With its plain wire format, or with its compressed one.
 pub(crate) struct Original<const COMPRESSED: bool>;

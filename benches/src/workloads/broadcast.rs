@@ -15,7 +15,7 @@ use crate::workloads::PATIENCE;
 use crate::world::{POLL, PREFIX, World};
 
 const TOPIC: &str = "bench";
-const TTL: Duration = Duration::from_secs(60);
+const TTL: Duration = Duration::from_mins(1);
 
 pub(crate) fn broadcast(args: &Broadcasts, transport: TransportKind) -> anyhow::Result<Line> {
     let nodes = args.nodes as usize;

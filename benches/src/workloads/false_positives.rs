@@ -16,12 +16,12 @@ use crate::subject::KeyValueStore;
 /// How often to read the live nodes of each node. They change at most once per round.
 const SAMPLE: Duration = Duration::from_millis(100);
 /// Before counting begins.
-const WARM_UP: Duration = Duration::from_secs(300);
+const WARM_UP: Duration = Duration::from_mins(5);
 /// From the start of one pause to the next.
 const LONG_PAUSE_EVERY: Duration = Duration::from_secs(15);
 const LONG_PAUSE: Duration = Duration::from_secs(10);
 /// Divided by the number of nodes, so that each pauses about this often.
-const SHORT_PAUSE_EVERY: Duration = Duration::from_secs(120);
+const SHORT_PAUSE_EVERY: Duration = Duration::from_mins(2);
 
 /// A cluster in virtual time with message loss and paused nodes.
 pub(crate) trait FaultyCluster: Sized {
@@ -59,14 +59,10 @@ struct Pauses {
 
 impl Faults {
     fn of(condition: Condition, nodes: u32) -> Faults {
-        let steady = |loss| Faults {
-            first_loss: loss,
-            loss,
-            length: Duration::from_secs(900),
-            pauses: None,
-        };
+        let steady =
+            |loss| Faults { first_loss: loss, loss, length: Duration::from_mins(15), pauses: None };
         let rising =
-            |loss| Faults { first_loss: 0.0, length: Duration::from_secs(120), ..steady(loss) };
+            |loss| Faults { first_loss: 0.0, length: Duration::from_mins(2), ..steady(loss) };
         let paused = |every, shortest, longest, is_machine| Faults {
             pauses: Some(Pauses { every, shortest, longest, is_machine }),
             ..steady(0.0)
@@ -169,7 +165,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn deaths_of_nodes_that_run_are_counted_and_those_of_paused_ones_are_not() {
         let all_lost =
-            Faults { first_loss: 0.0, loss: 0.9, length: Duration::from_secs(60), pauses: None };
+            Faults { first_loss: 0.0, loss: 0.9, length: Duration::from_mins(1), pauses: None };
         assert!(deaths_by::<Original<false>>(&all_lost).await > 0);
         let length = Duration::from_secs(12);
         let pauses = |is_machine| Faults {

@@ -14,7 +14,7 @@ pub(crate) mod steady;
 use std::time::Duration;
 
 /// Timeout. Nothing takes this long unless there is a fault.
-const PATIENCE: Duration = Duration::from_secs(600);
+const PATIENCE: Duration = Duration::from_mins(10);
 
 use crate::report::Line;
 use crate::subject::KeyValueStore;

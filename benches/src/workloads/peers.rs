@@ -21,7 +21,7 @@ use crate::world::{POLL, PREFIX, World};
 /// A value that has not arrived after this was lost, or comes by a repair that runs now and then.
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(20);
 /// Longer than any of them takes to list a node as dead.
-const DEATH_LIMIT: Duration = Duration::from_secs(60);
+const DEATH_LIMIT: Duration = Duration::from_mins(1);
 
 pub(crate) fn peers<S: Subject>(args: &Peers) -> anyhow::Result<Line> {
     let nodes = args.nodes[0];

@@ -60,7 +60,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// because a transport keeps its messages while it reconnects.
 const INHERITED_REPLY_TIME: Duration = Duration::from_secs(10);
 /// A node that is still not synced after this long logs what it is waiting for.
-const SLOW_SYNC: Duration = Duration::from_secs(60);
+const SLOW_SYNC: Duration = Duration::from_mins(1);
 /// The maximum number of members that this log line names.
 const MAX_NAMED: usize = 10;
 

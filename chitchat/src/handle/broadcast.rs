@@ -34,7 +34,7 @@ impl ChitchatHandle {
     /// # let network = chitchat::transport::memory::MemoryNetwork::new(1);
     /// # let config = chitchat::ChitchatConfig::builder("c", "n").listen(["0.0.0.0:0"]).build()?;
     /// # let node = chitchat::spawn(config, network.transport()).await?;
-    /// node.broadcast("invalidate", "/index.html", Duration::from_secs(60))?;
+    /// node.broadcast("invalidate", "/index.html", Duration::from_mins(1))?;
     /// let mut broadcasts = node.broadcasts("invalidate")?;
     /// let broadcast = broadcasts.next().await.ok_or("the node has ended")?;
     /// assert_eq!((&*broadcast.text, broadcast.sender), ("/index.html", node.id()));

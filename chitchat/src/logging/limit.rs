@@ -11,9 +11,9 @@ use chitchat_protocol::{NodeId, Timestamp};
 use crate::logging::Line;
 
 /// The window within which each kind of line is counted against its burst.
-const WINDOW: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_mins(1);
 /// A state that is not reported for this long has ended. If it returns, it is logged again.
-const STATE_EXPIRY: Duration = Duration::from_secs(60 * 60);
+const STATE_EXPIRY: Duration = Duration::from_hours(1);
 /// Maximum number of remembered states. Peers can cause new ones, so the map needs a bound.
 const MAX_STATES: usize = 1_024;
 /// Maximum number of entries in `kinds`, which has one per member for some kinds.

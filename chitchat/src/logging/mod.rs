@@ -521,7 +521,7 @@ fn write_credentials(report: &CredentialsReport, suppressed: u64) {
 
 /// Times further away than this are displayed as "never". Certificates that are derived from a
 /// shared secret expire in the year 9999.
-const NEVER: Duration = Duration::from_secs(1_000 * 365 * 86_400);
+const NEVER: Duration = Duration::from_hours(8760000);
 
 /// Displays a time relative to now, because the standard library cannot format dates.
 struct Moment(SystemTime);

@@ -488,7 +488,7 @@ mod tests {
             });
         }
         for _ in 0..12 {
-            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok(Ok(10_000)));
+            assert_eq!(results.recv_timeout(Duration::from_mins(1)), Ok(Ok(10_000)));
         }
         drop(small_write);
     }

@@ -10,7 +10,7 @@ use crate::system::platform::continuous_time;
 
 /// The node wakes up at least this often, even if nothing is due, because tokio's timers cannot
 /// represent "never".
-const MAX_WAIT: Duration = Duration::from_secs(3_600);
+const MAX_WAIT: Duration = Duration::from_hours(1);
 
 /// A node's monotonic clock. Each variant holds the reading at the node's start, which is time
 /// zero.
@@ -116,7 +116,7 @@ mod tests {
             assert!(now >= last);
             last = now;
         }
-        assert!(last.since(Timestamp::ZERO) < Duration::from_secs(60));
+        assert!(last.since(Timestamp::ZERO) < Duration::from_mins(1));
         assert!(clock.wall_clock_ms() > 1_700_000_000_000);
     }
 
@@ -124,7 +124,7 @@ mod tests {
     async fn the_tokio_clock_and_its_wall_clock_move_with_paused_time() {
         let clock = Clock::tokio();
         let wall = clock.wall_clock_ms();
-        tokio::time::advance(Duration::from_secs(86_400)).await;
+        tokio::time::advance(Duration::from_hours(24)).await;
         assert_eq!(clock.now(), Timestamp::from_millis(86_400_000));
         assert!(clock.wall_clock_ms() - wall >= 86_300_000);
     }

@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn a_new_task_is_watched_although_the_thread_is_idle_or_waits_for_another() {
         const SHORT: Duration = Duration::from_millis(1);
-        const LONG: Duration = Duration::from_secs(3_600);
+        const LONG: Duration = Duration::from_hours(1);
 
         expect_wake(SHORT);
         // Lets the thread find that no task is left. The test passes even if it has not.

@@ -77,7 +77,7 @@ impl ClusterBuilder {
         Self {
             seed,
             nodes,
-            deadline: Duration::from_secs(120),
+            deadline: Duration::from_mins(2),
             pace: Duration::from_millis(10),
             conditions: default_conditions(),
             configure: Box::new(|_, builder| builder),

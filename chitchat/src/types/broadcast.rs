@@ -52,5 +52,5 @@ impl Broadcast {
     /// The maximum size of a text, in bytes, which fits into a message of every built-in transport.
     pub const MAX_TEXT_LEN: usize = 32 << 10;
     /// The maximum time to live.
-    pub const MAX_TTL: Duration = Duration::from_secs(3_600);
+    pub const MAX_TTL: Duration = Duration::from_hours(1);
 }

@@ -386,7 +386,7 @@ impl ChitchatConfigBuilder {
         }
         self.seeds.iter().try_for_each(|seed| check_seed(seed))?;
 
-        let intervals = Duration::from_secs(1)..=Duration::from_secs(86_400);
+        let intervals = Duration::from_secs(1)..=Duration::from_hours(24);
         if !intervals.contains(&self.seeds_interval) {
             return Err(ConfigError::OutOfRange {
                 option: "seeds_interval",

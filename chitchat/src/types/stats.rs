@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(tallies.send_error(&SendError::QueueFull), "send queue full");
         let mut transport = TransportStats::default();
         transport.failures.insert("ENOBUFS".into(), 3);
-        let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+        let expires = SystemTime::UNIX_EPOCH + Duration::from_hours(500000);
         transport.credentials_expire_at = Some(expires);
         let stats = tallies.stats(Counters::default(), Vec::new(), transport);
         let json = serde_json::to_value(&stats).unwrap();

@@ -128,7 +128,7 @@ async fn nodes_of_one_family_each_hand_no_address_of_the_other_to_their_transpor
         crate::common::value(snapshot, "v4", "key").as_deref() == Some("of v4")
     })
     .await;
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     for node in &nodes {
         let stats = node.stats().transport;
         assert_eq!(stats.rejected_no_usable_address, 0, "{}", node.id());

@@ -9,7 +9,7 @@ use chitchat_test_support::text::incompressible;
 
 use crate::common::{soon, spawn_at, until, value, virtual_node};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_sees_all_of_a_batch_or_none_of_it() {

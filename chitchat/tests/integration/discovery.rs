@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::common::{live, soon, spawn_at, until, value, virtual_node};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 async fn start(network: &MemoryNetwork, host: u8) -> ChitchatHandle {
     spawn_at(network, &format!("10.0.0.{host}"), virtual_node(&format!("n{host}"))).await

@@ -266,7 +266,7 @@ async fn dropping_all_handles_ends_the_node_and_frees_its_address() {
     let mut watcher = node.live_nodes_watcher();
     let clone = node.clone();
     drop(node);
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_mins(1)).await;
     assert!(!clone.is_closed(), "one handle is enough");
     drop(clone);
     assert_eq!(soon("the stream ends", events.next()).await, None);

@@ -91,7 +91,7 @@ async fn a_member_that_restarts_all_the_time_neither_fills_the_log_nor_hides_oth
     let joined = |(_, line): &&(Level, String)| line.contains("node joined node=restless ");
     assert_eq!(logged.iter().filter(joined).count(), 16, "{logged:#?}");
     start("other", "10.0.0.3", 1).await;
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_mins(1)).await;
     start("restless", "10.0.0.2", 101).await;
     let logged = lines.take();
     assert!(logged.iter().any(|(_, line)| line.contains("joined node=other ")), "{logged:#?}");

@@ -19,7 +19,7 @@ async fn a_node_started_a_minute_before_its_seed_joins_within_five_rounds_of_its
         let node = virtual_node(&format!("early-{n}")).seeds(["10.0.0.9:7280"]);
         early.push(spawn_at(&network, &format!("10.0.0.{n}"), node).await);
     }
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     for node in &early {
         assert_eq!(live(&node.snapshot()), 1, "there is nobody to be found");
     }

@@ -121,7 +121,7 @@ fn counters_continue_when_a_node_restarts_in_the_same_process() {
         let mut rounds = 0.0;
         for _ in 0..2 {
             let node = spawn_at(&network, "10.0.0.1", virtual_node("a")).await;
-            tokio::time::sleep(Duration::from_secs(60)).await;
+            tokio::time::sleep(Duration::from_mins(1)).await;
             node.shutdown().await.unwrap();
             let before = std::mem::replace(
                 &mut rounds,

@@ -138,7 +138,7 @@ async fn a_snapshot_and_its_events_give_the_later_snapshot_under_concurrent_writ
         }
     };
     // The writers must be stopped in any case. The result is checked below.
-    let _ = tokio::time::timeout(Duration::from_secs(60), found).await;
+    let _ = tokio::time::timeout(Duration::from_mins(1), found).await;
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
         writer.await.unwrap();
@@ -230,7 +230,7 @@ async fn a_slow_reader_of_a_prefix_gets_the_last_of_each_key_and_misses_none() {
 #[tokio::test(start_paused = true)]
 async fn a_subscription_read_at_any_pace_leads_to_the_state_of_the_snapshot() {
     let network = MemoryNetwork::new(1);
-    let grace = Duration::from_secs(60);
+    let grace = Duration::from_mins(1);
     let builder = |name| virtual_node(name).dead_node_grace_period(grace);
     let a = spawn_at(&network, "10.0.0.1", builder("a")).await;
     let start = |name, ip| spawn_at(&network, ip, builder(name).seeds(["10.0.0.1:7280"]));
@@ -314,7 +314,7 @@ async fn a_watcher_sees_any_change_and_skips_those_between() {
     let network = MemoryNetwork::new(1);
     let node = spawn_at(&network, "10.0.0.1", virtual_node("a")).await;
     let mut watcher = node.watcher();
-    let quiet = tokio::time::timeout(Duration::from_secs(60), watcher.changed()).await;
+    let quiet = tokio::time::timeout(Duration::from_mins(1), watcher.changed()).await;
     assert!(quiet.is_err(), "nothing has changed");
     let waiting = tokio::spawn(async move {
         let snapshot = soon("the watcher wakes", watcher.changed()).await.unwrap();
@@ -328,7 +328,7 @@ async fn a_watcher_sees_any_change_and_skips_those_between() {
     assert_eq!(value.as_deref(), Some("99"));
     node.delete("k").unwrap();
     assert!(watcher.current().self_state().unwrap().get("k").is_none());
-    let quiet = tokio::time::timeout(Duration::from_secs(60), watcher.changed()).await;
+    let quiet = tokio::time::timeout(Duration::from_mins(1), watcher.changed()).await;
     assert!(quiet.is_err(), "it was looked at");
 }
 
@@ -376,7 +376,7 @@ async fn all_that_can_be_followed_is_a_stream_that_ends_with_the_node() {
 #[tokio::test(start_paused = true)]
 async fn a_subscription_has_the_keys_of_nodes_that_join_expire_and_are_removed() {
     let network = MemoryNetwork::new(1);
-    let grace = Duration::from_secs(120);
+    let grace = Duration::from_mins(2);
     let a = virtual_node("a").dead_node_grace_period(grace);
     let a = spawn_at(&network, "10.0.0.1", a).await;
     let c = virtual_node("c").dead_node_grace_period(grace).seeds(["10.0.0.1:7280"]);
@@ -414,7 +414,7 @@ async fn next_after_removal(roles: &mut chitchat::PrefixSubscription) -> Vec<Str
     let mut gone = Vec::new();
     for _ in 0..2 {
         // Longer than the grace period, in virtual time.
-        let next = tokio::time::timeout(Duration::from_secs(600), roles.next()).await;
+        let next = tokio::time::timeout(Duration::from_mins(10), roles.next()).await;
         let Ok(Some(KeyEvent::Deleted { owner, key })) = next else { panic!("{next:?}") };
         gone.push(format!("{} -{key}", owner.node_id));
     }
@@ -461,7 +461,7 @@ async fn a_replaced_value_leaves_the_memory_once_all_readers_of_events_know() {
     while prompt.try_next().is_some() {}
     let in_memory = async || {
         // The node drops old snapshots in its next rounds.
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
         replaced.iter().filter(|value| value.strong_count() > 0).count()
     };
     assert_eq!(in_memory().await, 10, "the slow reader may still want them");

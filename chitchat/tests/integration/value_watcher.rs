@@ -18,7 +18,7 @@ async fn it_wakes_for_the_keys_and_deaths_that_change_its_value_and_for_nothing_
     });
     let peer = spawn_at(&network, "10.0.0.2", virtual_node("b").seeds(node.local_addrs())).await;
     peer.set("load", "1").unwrap();
-    assert!(timeout(Duration::from_secs(60), ready.changed()).await.is_err());
+    assert!(timeout(Duration::from_mins(1), ready.changed()).await.is_err());
     peer.set("ready", "").unwrap();
     assert_eq!(soon("b is ready", ready.changed()).await.unwrap(), ["b"]);
     node.set("ready", "").unwrap();

@@ -8,9 +8,9 @@ use chitchat_compat::{Chitchat, ChitchatConfig, ChitchatHandle, spawn_chitchat};
 use chitchat_test_support::wait::holds_within;
 
 pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
-pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(60);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_mins(1);
 /// Only for tests that hang. Says nothing about how long anything takes.
-const GUARD: Duration = Duration::from_secs(120);
+const GUARD: Duration = Duration::from_mins(2);
 
 /// The same configuration for either crate.
 macro_rules! config_of {

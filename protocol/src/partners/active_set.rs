@@ -25,7 +25,7 @@ use crate::tuning::Intervals;
 ///
 /// Without rotation, a group of nodes could stay isolated by chance. Faster rotation costs
 /// handshakes, and leaves more unused connections open.
-const ACTIVE_SET_ROTATION: Duration = Duration::from_secs(60);
+const ACTIVE_SET_ROTATION: Duration = Duration::from_mins(1);
 
 /// The time without a new member that ends a node's startup, during which its active set is
 /// provisional.

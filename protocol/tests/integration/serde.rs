@@ -232,7 +232,7 @@ fn an_event_has_its_kind_as_the_name_of_its_only_field() {
 
 #[test]
 fn certificates_and_leaves_survive_serialization() {
-    let not_after = std::time::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+    let not_after = std::time::UNIX_EPOCH + Duration::from_hours(500000);
     let anchors = [("3F:2A".to_owned(), "CN=ca".to_owned())].into();
     let certificate = CertificateInfo::new(not_after, anchors, None);
     round_trip(&certificate);

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(5);
 /// The deadline of blocking waits. They are for other processes, which are slower to respond.
-pub const BLOCKING_LIMIT: Duration = Duration::from_secs(120);
+pub const BLOCKING_LIMIT: Duration = Duration::from_mins(2);
 const MIN_BLOCKING_PAUSE: Duration = Duration::from_micros(200);
 const MAX_BLOCKING_PAUSE: Duration = Duration::from_millis(300);
 

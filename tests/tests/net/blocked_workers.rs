@@ -220,7 +220,7 @@ fn compat_config(seed: SocketAddr) -> compat::ChitchatConfig {
             phi_threshold: TOLERANT_PHI,
             ..Default::default()
         },
-        marked_for_deletion_grace_period: Duration::from_secs(3_600),
+        marked_for_deletion_grace_period: Duration::from_hours(1),
         catchup_callback: None,
         extra_liveness_predicate: None,
         protocol_version: compat::ProtocolVersion::V1,

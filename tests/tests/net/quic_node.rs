@@ -16,7 +16,7 @@ use chitchat_test_support::wait::until;
 use tokio::time::timeout;
 
 /// Timeout for tests that hang. Nothing takes nearly this long.
-const GUARD: Duration = Duration::from_secs(60);
+const GUARD: Duration = Duration::from_mins(1);
 
 fn config(node_id: &str, listen: &[&str], seeds: &[String]) -> ChitchatConfig {
     ChitchatConfig::builder("values", node_id)
@@ -109,14 +109,14 @@ async fn a_certificate_for_another_node_is_rejected_when_the_node_is_started() {
 async fn the_user_knows_when_the_certificate_expires_and_that_it_was_replaced() {
     let ca = ClusterCa::generate("values").unwrap();
     let now = SystemTime::now();
-    let soon = now + Duration::from_secs(3_600);
+    let soon = now + Duration::from_hours(1);
     let issue = |until: SystemTime| {
-        let options = IssueOptions::new("node").validity(now - Duration::from_secs(60), until);
+        let options = IssueOptions::new("node").validity(now - Duration::from_mins(1), until);
         ca.issue_with(options).unwrap()
     };
     let identity = TlsConfig::builder()
         .der(issue(soon).material())
-        .warn_before_expiry(Duration::from_secs(7_200))
+        .warn_before_expiry(Duration::from_hours(2))
         .build()
         .unwrap();
     let transport = QuicTransport::new(identity.clone());
@@ -126,7 +126,7 @@ async fn the_user_knows_when_the_certificate_expires_and_that_it_was_replaced() 
     let expires = || node.stats().transport.credentials_expire_at.map(seconds);
     assert_eq!(expires(), Some(seconds(soon)));
 
-    let late = now + Duration::from_secs(86_400);
+    let late = now + Duration::from_hours(24);
     identity.update(issue(late).material()).unwrap();
     assert_eq!(expires(), Some(seconds(late)));
     let mut reported = Vec::new();

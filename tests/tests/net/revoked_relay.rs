@@ -26,7 +26,7 @@ fn broadcasts_that_a_revoked_member_has_relayed_are_withdrawn() {
         let seeds = alice.local_addrs().to_vec();
         let start_mallory = || start(&TlsTcp, "mallory", certificate.tls_config().unwrap(), &seeds);
         let mallory = start_mallory().await;
-        mallory.set_with_ttl(RELAYED_KEY, RELAYED_VALUE, Duration::from_secs(600)).unwrap();
+        mallory.set_with_ttl(RELAYED_KEY, RELAYED_VALUE, Duration::from_mins(10)).unwrap();
         until("the forgery arrives", has_broadcast).await;
 
         mallory.abort().await;

@@ -36,7 +36,7 @@ pub enum Usage {
 /// use std::time::{Duration, SystemTime};
 /// use chitchat_tls::{ClusterCa, IssueOptions};
 ///
-/// let day = Duration::from_secs(86_400);
+/// let day = Duration::from_hours(24);
 /// let yesterday = SystemTime::now() - day;
 /// let ca = ClusterCa::generate("blue")?;
 /// let expired = ca.issue_with(IssueOptions::new("node-1").validity(yesterday - day, yesterday))?;

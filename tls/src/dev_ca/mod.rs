@@ -23,11 +23,11 @@ pub use certificate::{NodeCertificate, PemFiles};
 pub use issue::{IssueOptions, Usage};
 pub use revoke::{RevocationList, RevocationListOptions};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 /// Certificates and lists are valid from this long ago. Without it, a host whose clock is slow
 /// would reject a fresh certificate. An hour covers ordinary drift, and adds little to the
 /// validity.
-const BACKDATED: Duration = Duration::from_secs(60 * 60);
+const BACKDATED: Duration = Duration::from_hours(1);
 /// The last second that a certificate can express: 9999-12-31 23:59:59 UTC.
 const LAST_SECOND: u64 = 253_402_300_799;
 

@@ -12,7 +12,7 @@ use crate::config::{ConfigInner, Switch};
 /// Files that are replaced one by one may not match in between. With a much shorter period, an
 /// ordinary rotation would raise an alarm. With a much longer one, a broken rotation would go
 /// undetected while the old certificate approaches its expiry.
-const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(60);
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use crate::node::CredentialsEvent;
 use crate::reload::loaded::OwnCertificate;
 use crate::verify::x509::Validity;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 const WEEK: Duration = DAY.saturating_mul(7);
 
 /// Returns how long before its expiry a certificate with this lifetime should have been renewed.

@@ -37,7 +37,7 @@ pub(crate) const MAX_INTERMEDIATES: usize = 3;
 ///
 /// Many issuers do not backdate, and their clock may be ahead of this host's. There is no such
 /// allowance at expiry, because expiry withdraws trust.
-const CLOCK_ALLOWANCE: Duration = Duration::from_secs(5 * 60);
+const CLOCK_ALLOWANCE: Duration = Duration::from_mins(5);
 
 /// Verifies chains in the same way on both sides of a connection.
 ///

@@ -265,7 +265,7 @@ impl Running {
 
     /// Whether there is no event for some virtual time.
     async fn is_quiet(&mut self) -> bool {
-        tokio::time::timeout(Duration::from_secs(120), self.events.recv()).await.is_err()
+        tokio::time::timeout(Duration::from_mins(2), self.events.recv()).await.is_err()
     }
 }
 

@@ -26,7 +26,7 @@ use super::*;
 use crate::socket::SocketObserver as _;
 
 /// Time limit for what should take milliseconds.
-const GUARD: Duration = Duration::from_secs(60);
+const GUARD: Duration = Duration::from_mins(1);
 
 struct End {
     sender: ConnectionSender,

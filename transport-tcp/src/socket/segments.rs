@@ -26,7 +26,7 @@ const SAFE_MSS: u32 = 536;
 /// How long an address keeps the safe size. Most stalls have other causes than the MTU, so the
 /// usual size is then tried again. On a path that is really narrow, each such try stalls a
 /// connection, so it must be rare.
-const SAFE_MSS_DURATION: Duration = Duration::from_secs(3_600);
+const SAFE_MSS_DURATION: Duration = Duration::from_hours(1);
 /// A handshake that fails or is cancelled sooner has not stalled: it may have lost a race against
 /// another path. A stalled one lasts until the peer's timeout of 5 s.
 const STALLED_AFTER: Duration = Duration::from_secs(3);

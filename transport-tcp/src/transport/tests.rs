@@ -27,7 +27,7 @@ use crate::preface::Preface;
 use crate::stream::Stream;
 
 /// Time limit for what should take milliseconds.
-const GUARD: Duration = Duration::from_secs(60);
+const GUARD: Duration = Duration::from_mins(1);
 
 struct End {
     sender: ConnectionSender,

@@ -16,7 +16,7 @@ use crate::socket::{Arrival, Datagrams, LateError, OpenSocket, RealSocket, RealS
 use crate::{PlainUdpSender, PlainUdpTransport};
 
 /// Ends tests that hang. Much longer than anything here takes.
-const GUARD: Duration = Duration::from_secs(60);
+const GUARD: Duration = Duration::from_mins(1);
 
 /// In the place of an error number, this makes the call panic.
 const PANIC: i32 = i32::MIN;

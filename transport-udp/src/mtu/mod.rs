@@ -43,7 +43,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 /// The maximum pause. A busy node always has suspects, so this determines the steady cost of
 /// probes. It must be well below the five minutes for which a finding stays in the statistics, or a
 /// persistent problem would disappear from them.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 /// How long to wait for the first echo: the longest supported round trip of 2 s, and a margin. With
 /// less, a slow path would never be diagnosed. With more, a silent peer would hold up the
 /// examination of others.

@@ -44,7 +44,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// How long an address counts as working after a message has arrived from it. It spans many rounds,
 /// because two nodes of a large cluster seldom talk. Much longer, and an address that has since
 /// broken would still be preferred.
-const HEARD_LATELY_FOR: Duration = Duration::from_secs(60);
+const HEARD_LATELY_FOR: Duration = Duration::from_mins(1);
 /// How long to avoid an address for which the operating system has no route. Routes seldom change,
 /// and each retry is a failed send. Much longer, and a route that appears after the start would
 /// stay unused.

@@ -13,7 +13,7 @@ use chitchat_transport_udp::{PlainUdpConfig, PlainUdpSender, PlainUdpTransport};
 use tokio::time::timeout;
 
 /// Ends tests that hang. Much longer than anything here takes.
-const GUARD: Duration = Duration::from_secs(60);
+const GUARD: Duration = Duration::from_mins(1);
 
 struct Node {
     sender: PlainUdpSender,

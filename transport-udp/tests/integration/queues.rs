@@ -8,7 +8,7 @@ use chitchat_transport_udp::{PlainUdpConfig, PlainUdpTransport};
 use tokio::time::timeout;
 
 /// Ends tests that hang. Much longer than anything here takes.
-const GUARD: Duration = Duration::from_secs(60);
+const GUARD: Duration = Duration::from_mins(1);
 
 /// The runtime has one thread, so the socket's task cannot run while the test floods it.
 #[tokio::test]

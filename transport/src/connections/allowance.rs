@@ -170,7 +170,7 @@ mod tests {
         let wait = bucket.take(start).unwrap_err();
         assert!(wait > Duration::from_millis(99) && wait < Duration::from_millis(101), "{wait:?}");
         assert_eq!(bucket.take(start + Duration::from_millis(101)), Ok(()));
-        let later = start + Duration::from_secs(60);
+        let later = start + Duration::from_mins(1);
         let taken = (0..100).filter(|_| bucket.take(later).is_ok()).count();
         assert_eq!(taken, 3, "no more than the burst is saved up");
     }

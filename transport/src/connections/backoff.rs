@@ -44,7 +44,7 @@ const LONGEST_DELAY_IF_BUSY: Duration = Duration::from_secs(8);
 const FIRST_DELAY_IF_TAKEN: Duration = Duration::from_secs(1);
 /// The maximum delay for such an address. It is long, because each attempt costs an uninvolved node
 /// a handshake.
-const LONGEST_DELAY_IF_TAKEN: Duration = Duration::from_secs(120);
+const LONGEST_DELAY_IF_TAKEN: Duration = Duration::from_mins(2);
 /// Bounds the table, with room for one address of each peer that can be dialled at a time
 /// (`MAX_WAITING`). An address that is evicted is only dialled again sooner.
 const MAX_ADDRS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");

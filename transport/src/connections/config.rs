@@ -92,7 +92,7 @@ impl Default for ConnectionConfig {
             receive_queue_messages: 8_192,
             gossip_connections: 12,
             max_connections: 256,
-            idle_timeout: Duration::from_secs(60),
+            idle_timeout: Duration::from_mins(1),
             keep_alive: None,
             max_handshakes: 1_024,
             max_handshakes_per_network: 32,

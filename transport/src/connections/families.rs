@@ -30,7 +30,7 @@ const MARGIN: Duration = Duration::from_millis(10);
 const SETTLED_AFTER: Duration = Duration::from_secs(7);
 /// The minimum time between two attempts to move a peer to the faster family. A path may pass
 /// handshakes and nothing else, and each attempt then causes a failover.
-const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+const RETRY_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The results of the comparisons.
 #[derive(Debug, Default)]

@@ -31,7 +31,7 @@ fn number(n: u32) -> Bytes {
 /// Everything that arrives until a minute of virtual time passes without a message.
 async fn drain(receiver: &mut MemoryReceiver) -> Vec<u32> {
     let mut numbers = Vec::new();
-    while let Ok(Some(inbound)) = timeout(Duration::from_secs(60), receiver.recv()).await {
+    while let Ok(Some(inbound)) = timeout(Duration::from_mins(1), receiver.recv()).await {
         if let Inbound::Message(message) = inbound {
             numbers.push(u32::from_be_bytes(message.bytes[..].try_into().unwrap()));
         }

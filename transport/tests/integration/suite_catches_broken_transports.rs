@@ -15,7 +15,7 @@ type Verdict = Result<Outcome, ConformanceFailure>;
 /// Many faults only show when the check times out, so a short timeout saves time.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// No working step takes this long, even on a busy machine.
-const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn run<C: AsyncFnOnce(&Factory) -> Verdict>(fault: Fault, timeout: Duration, check: C) -> Verdict {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -15,9 +15,9 @@ use tokio::time::{pause, resume, sleep};
 
 use crate::browser::chromium::Browser;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(86_400);
-const GRACE_PERIOD: Duration = Duration::from_secs(20 * 60);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
+const GRACE_PERIOD: Duration = Duration::from_mins(20);
 
 /// In one browser, because each is expensive.
 #[tokio::test]

@@ -59,7 +59,7 @@ async fn a_rejection_names_the_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_client_can_ask_for_new_broadcasts_only() {
     let [a, _b] = cluster().await;
-    let ttl = std::time::Duration::from_secs(60);
+    let ttl = std::time::Duration::from_mins(1);
     a.broadcast("t", "old", ttl).expect("sent");
     let request = Request::get("/v1/broadcasts/t?new=true").body(Body::empty()).expect("a request");
     let response = router_with(a.clone(), Access::full()).oneshot(request).await;

@@ -88,7 +88,7 @@ async fn the_error_names_only_the_seed_that_is_silent() {
     let [own, silent] = ["10.0.0.1:7280", "10.0.0.3:7280"].map(|it| it.parse().expect("valid"));
     network.partition(&[own], &[silent]);
     let app = first_of_three_seeds(&network).await;
-    sleep(Duration::from_secs(120)).await;
+    sleep(Duration::from_mins(2)).await;
 
     let (status, error) = error(&app, "GET", "/v1/nodes").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);

@@ -56,7 +56,7 @@ async fn a_node_that_has_yielded_is_not_ready_until_the_other_process_is_gone() 
     expect(&loser, false, Some(ProblemKind::Duplicate)).await;
     assert_eq!(expect(&app(winners[0]), true, None).await.problems, []);
     winners[0].shutdown().await.expect("it stops");
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     assert_eq!(expect(&loser, true, None).await.problems, []);
 }
 
@@ -72,7 +72,7 @@ async fn a_node_that_peers_reject_is_not_ready_however_long_it_waits() {
     soon("they meet", seed.watcher().wait_for(|seen| seen.len() == 2)).await.expect("it runs");
     let node = second(&network, |it| it).await;
     let app = app(&node);
-    sleep(Duration::from_secs(120)).await;
+    sleep(Duration::from_mins(2)).await;
     let condition = expect(&app, false, Some(ProblemKind::Rejected)).await;
     assert!(condition.problems[0].to_string().contains("max_nodes"));
     // The probe is open to any web page.
@@ -266,10 +266,10 @@ async fn a_pause_makes_a_node_neither_alone_nor_isolated() {
     let _seed = spawn(&network, "10.0.0.1", "a", &[]).await;
     let app = app(&second(&network, |builder| builder).await);
     // Unlike `sleep`, this runs no timer on the way.
-    advance(Duration::from_secs(60)).await;
+    advance(Duration::from_mins(1)).await;
     expect(&app, false, None).await;
     sleep(Duration::from_millis(5_250)).await;
-    advance(Duration::from_secs(60)).await;
+    advance(Duration::from_mins(1)).await;
     assert_eq!(expect(&app, true, None).await.problems, []);
 }
 
@@ -300,7 +300,7 @@ async fn a_node_whose_seed_is_busy_says_so_and_blames_no_firewall() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), is_joining).await.expect("it never says so");
+    tokio::time::timeout(Duration::from_mins(1), is_joining).await.expect("it never says so");
     let problem = expect(&app, false, None).await.problems.remove(0);
     assert_eq!((&*problem.reason, problem.details), ("the seed is busy", Some(seed.to_string())));
     assert!(!problem.remedy.contains("firewall"), "{}", problem.remedy);

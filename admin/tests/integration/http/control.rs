@@ -98,7 +98,7 @@ async fn nodes_with_little_room() -> [ChitchatHandle; 2] {
 
 async fn node_with(limits: Limits) -> ChitchatHandle {
     let builder = ChitchatConfig::builder("test", "a").listen(["10.0.0.1:7280"]).tokio_clock();
-    let builder = builder.marked_for_deletion_grace_period(Duration::from_secs(60));
+    let builder = builder.marked_for_deletion_grace_period(Duration::from_mins(1));
     let config = builder.limits(limits).build().expect("a configuration");
     chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.expect("the node starts")
 }
@@ -146,7 +146,7 @@ async fn a_write_to_a_full_state_can_be_retried_until_keys_expire() {
             assert_eq!(status, StatusCode::INSUFFICIENT_STORAGE, "{method}: {error}");
         }
 
-        tokio::time::sleep(Duration::from_secs(120)).await;
+        tokio::time::sleep(Duration::from_mins(2)).await;
         for (method, uri, body) in writes {
             assert_eq!(ask(&app, method, uri, body).await.0, StatusCode::OK, "{method}");
         }
@@ -198,7 +198,7 @@ async fn a_full_state_shows_in_a_gauge_and_its_error_gives_the_share_of_tombston
         }
         assert!(usage_of(&node).await > 0.99);
 
-        tokio::time::sleep(Duration::from_secs(120)).await;
+        tokio::time::sleep(Duration::from_mins(2)).await;
         assert!(usage_of(&node).await < 0.01);
     }
 }
@@ -230,7 +230,7 @@ async fn a_broadcast_without_room_fits_when_the_response_says_and_no_sooner() {
         let request = Request::post("/v1/broadcasts/news").body(Body::empty());
         app.clone().oneshot(request.expect("a request")).await.expect("a response")
     };
-    while node.broadcast("news", "", Duration::from_secs(600)).is_ok() {}
+    while node.broadcast("news", "", Duration::from_mins(10)).is_ok() {}
 
     for (pause_ms, retry_after) in [(100_500, "500"), (499_000, "1")] {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;

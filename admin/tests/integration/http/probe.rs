@@ -24,7 +24,7 @@ async fn a_node_is_ready_when_a_seed_has_replied_and_live_until_it_is_closed() {
 
     // If others are gone, this node must stay live and ready.
     seed.shutdown().await.expect("it stops");
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_mins(1)).await;
     assert_eq!([status("/live").await, status("/ready").await], [StatusCode::OK; 2]);
     node.shutdown().await.expect("it stops");
     assert_eq!(
@@ -84,7 +84,7 @@ async fn readiness_can_require_a_number_of_live_nodes() {
     let [a, _b] = cluster().await;
     for (nodes, expected) in [(2, StatusCode::OK), (3, StatusCode::SERVICE_UNAVAILABLE)] {
         let app = router_with(a.clone(), Access::default().ready_min_nodes(nodes));
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
         assert_eq!(ask(&app, "GET", "/ready", "").await.0, expected);
     }
 }

@@ -84,7 +84,7 @@ async fn an_incomplete_view_is_not_served_as_the_whole_cluster() {
     let a = spawn(&network, "10.0.0.1", "a", &[("metrics-port", "1")]).await;
     soon("b has caught up", b.synced()).await.expect("it runs");
     a.abort().await;
-    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    tokio::time::sleep(std::time::Duration::from_mins(1)).await;
 
     assert_eq!(get::<Vec<Targets>>(&app, targets).await.len(), 1);
     assert_eq!(caught_up().await, Some(true));

@@ -528,7 +528,7 @@ async fn http_needs_no_thread_of_the_node() {
     tokio::task::yield_now().await;
     // Blocks the only thread of this runtime.
     let mut stream = std::net::TcpStream::connect(addr).expect("it listens");
-    stream.set_read_timeout(Some(Duration::from_secs(60))).expect("only for a failure");
+    stream.set_read_timeout(Some(Duration::from_mins(1))).expect("only for a failure");
     let request = b"GET /live HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     stream.write_all(request).expect("taken");
     let mut answer = String::new();

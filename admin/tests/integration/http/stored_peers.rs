@@ -17,7 +17,7 @@ use crate::http::common::{ask, get};
 
 const OWN: &str = "10.0.0.1:7280";
 const STORED: &str = "10.0.0.2:7280";
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 async fn restart(network: &MemoryNetwork, configured: &[&str]) -> ChitchatHandle {
     let builder = ChitchatConfig::builder("test", "a").listen([OWN]).tokio_clock();

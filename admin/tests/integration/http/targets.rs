@@ -32,11 +32,11 @@ async fn a_node_that_is_cut_off_lists_no_targets_until_it_has_joined() {
     let network = MemoryNetwork::new(1);
     let app = router_with(spawn(&network, "10.0.0.2", "b", &[PORT]).await, Access::full());
 
-    sleep(Duration::from_secs(600)).await;
+    sleep(Duration::from_mins(10)).await;
     assert_eq!(ask(&app, "GET", TARGETS, "").await.0, StatusCode::SERVICE_UNAVAILABLE);
 
     let _seed = spawn(&network, "10.0.0.1", "a", &[PORT]).await;
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     assert_eq!(listed(&app, "").await, ["a 10.0.0.1:9000", "b 10.0.0.2:9000"]);
 }
 

@@ -17,7 +17,7 @@ async fn until(app: &Router, holds: impl Fn(&Transfer) -> bool) -> Transfer {
         found = transfers.into_iter().find(&holds);
         found.is_some()
     };
-    assert!(holds_within(Duration::from_secs(60), is_found).await, "no such transfer");
+    assert!(holds_within(Duration::from_mins(1), is_found).await, "no such transfer");
     found.expect("it was found")
 }
 

@@ -36,7 +36,7 @@ impl Client {
     /// The next event. `None` if the stream has ended.
     async fn next(&mut self) -> Option<WatchEvent> {
         // An hour of virtual time, because some tests wait for grace periods.
-        tokio::time::timeout(Duration::from_secs(3_600), self.read_event()).await.expect("an event")
+        tokio::time::timeout(Duration::from_hours(1), self.read_event()).await.expect("an event")
     }
 
     async fn read_event(&mut self) -> Option<WatchEvent> {
@@ -251,7 +251,7 @@ async fn the_history_has_earlier_events_with_their_reasons() {
     soon("b is dead", watcher.wait_for(|seen| seen.dead_nodes().count() == 1))
         .await
         .expect("it runs");
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_mins(1)).await;
 
     let mut client = Client::new(&app, "monitor=true").await;
     client.snapshot().await;
@@ -361,7 +361,7 @@ async fn the_snapshot_waits_until_the_node_has_caught_up_unless_the_client_opts_
         assert_eq!(count(Client::new(&app, query).await.snapshot().await), 1);
     }
     let mut client = Client::new(&app, "").await;
-    assert!(tokio::time::timeout(Duration::from_secs(600), client.next()).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_mins(10), client.next()).await.is_err());
     let _seed = spawn(&network, "10.0.0.1", "a", &[("large", &incompressible(40_000))]).await;
     assert_eq!(count(client.snapshot().await), 2);
 }

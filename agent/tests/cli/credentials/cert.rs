@@ -84,7 +84,7 @@ fn a_certificate_is_checked_as_peers_check_it() {
 
     let options = CaOptions::default();
     let ca = ClusterCa::read_pem_files("prod", folder.path(), options).expect("a CA");
-    let hour = Duration::from_secs(3600);
+    let hour = Duration::from_hours(1);
     let (begin, end) = (SystemTime::now() - hour * 2, SystemTime::now() - hour);
     let old = ca.issue_with(IssueOptions::new("old").validity(begin, end)).expect("issued");
     old.write_pem_files(folder.path().join("old")).expect("written");

@@ -11,7 +11,7 @@ use chitchat_test_support::wait::block_until;
 use crate::agent::Agent;
 use crate::process::{Ended, chitchat, run};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 const CONFIG: &str = "cluster = 'test'\nnode = 'a'\nlisten = '127.0.0.1:0'\n\
     [admin]\nsocket = 'admin.sock'\nhttp = '127.0.0.1:0'\n\
     [tls]\nca = 'ca.pem'\ncert = 'cert.pem'\nkey = 'key.pem'\n";

@@ -326,7 +326,7 @@ fn the_agent_starts_with_a_certificate_that_is_about_to_become_valid() {
     let folder = folder_with(&[CA, CERTIFICATE].concat(), "");
     let issue = |seconds| {
         let start = SystemTime::now() + Duration::from_secs(seconds);
-        let options = IssueOptions::new("a").validity(start, start + Duration::from_secs(86_400));
+        let options = IssueOptions::new("a").validity(start, start + Duration::from_hours(24));
         let certificate = ClusterCa::generate("test").and_then(|ca| ca.issue_with(options));
         certificate.expect("issued").write_pem_files(&folder).expect("written");
     };

@@ -62,7 +62,7 @@ fn the_doctors_of_both_sides_name_the_owner_and_the_limit() {
 /// A generation is the time of a start, so a seed with a late one looks like one with such a clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_clock_that_is_far_behind_is_named_instead_of_the_seed() {
-    let ahead = SystemTime::now() + Duration::from_secs(3 * 86_400);
+    let ahead = SystemTime::now() + Duration::from_hours(72);
     let ahead = ahead.duration_since(UNIX_EPOCH).expect("a time").as_secs() * 1_000;
     let config = ChitchatConfig::builder("test", "seed").listen(["127.0.0.1:0"]);
     let config = config.generation_id(ahead).reject_future_generations(false).build();
@@ -137,11 +137,11 @@ fn advice_names_the_transport_if_the_seed_has_another() {
 fn a_node_that_its_expired_certificate_cuts_off_is_not_ready_until_the_renewal() {
     let ca = ClusterCa::generate("test").expect("a CA");
     let issue = |agent_folder: &Path, name: &str, lifetime: Duration| {
-        let (now, hour) = (SystemTime::now(), Duration::from_secs(3_600));
+        let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
         let issued = ca.issue_with(IssueOptions::new(name).validity(now - hour, now + lifetime));
         issued.expect("a certificate").write_pem_files(agent_folder).expect("written");
     };
-    let long = Duration::from_secs(30 * 86_400);
+    let long = Duration::from_hours(720);
     let start = |name: &str, args: &[&str]| {
         let folder = crate::short_folder();
         issue(folder.path(), name, long);

@@ -163,7 +163,7 @@ fn the_doctor_finds_what_is_wrong_with_configuration_and_files() {
     let host = Host::new("seeds = [\"no-such-host.invalid:7280\"]", valid());
     assert_found(&host.findings(), &["fault seeds", "no-such-host.invalid:7280"]);
 
-    let hour = Duration::from_secs(3600);
+    let hour = Duration::from_hours(1);
     let (begin, end) = (SystemTime::now() - hour * 2, SystemTime::now() - hour);
     let host = Host::new("", valid().validity(begin, end));
     assert_found(&host.findings(), &["fault certificate", "expired"]);

@@ -49,10 +49,10 @@ fn credentials_may_still_be_written_or_become_valid() {
 
     let ca = ClusterCa::generate("test").expect("a CA");
     let issue = |start: SystemTime| {
-        let options = IssueOptions::new("a").validity(start, start + Duration::from_secs(60));
+        let options = IssueOptions::new("a").validity(start, start + Duration::from_mins(1));
         ca.issue_with(options).expect("issued").write_pem_files(&folder).expect("written")
     };
-    let hour = Duration::from_secs(3_600);
+    let hour = Duration::from_hours(1);
     issue(SystemTime::now() + hour);
     assert_fails(&mut agent(&files), 1, "is valid only from");
     let written = issue(SystemTime::now() - hour);

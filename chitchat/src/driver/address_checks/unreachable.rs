@@ -29,8 +29,8 @@ const LIFETIME_INTERVALS: u32 = 1_200;
 const MAX_NAMED: usize = 3;
 /// The pause after the first log line. It doubles with each line, because a spoke of a large
 /// cluster keeps finding further spokes.
-const FIRST_LOG_PAUSE: Duration = Duration::from_secs(60);
-const MAX_LOG_PAUSE: Duration = Duration::from_secs(60 * 60);
+const FIRST_LOG_PAUSE: Duration = Duration::from_mins(1);
+const MAX_LOG_PAUSE: Duration = Duration::from_hours(1);
 
 const PROBLEM: &str = "live members cannot be reached directly";
 const REMEDY: &str = "unless NAT or a firewall separates these nodes by design, check `advertise` \
@@ -286,7 +286,7 @@ mod tests {
         let node = Node::new(Config::new("test", "a"), LinkLimits::default(), 1, at(0)).unwrap();
         let mut silence = Silence::new(node.snapshot().self_state().unwrap(), at(0));
         let mut is_reported = |asked_at, now| {
-            silence.update(Some(at(asked_at)), at(now), Duration::from_secs(600), at(now));
+            silence.update(Some(at(asked_at)), at(now), Duration::from_mins(10), at(now));
             silence.is_conclusive()
         };
 

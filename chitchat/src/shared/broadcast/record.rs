@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn the_sequence_number_has_the_time_to_live_unless_it_is_low() {
-        let ttl = Duration::from_secs(3_600);
+        let ttl = Duration::from_hours(1);
         assert_eq!(sequence(3, ttl), 1_000_000_000_033_600_000);
         let ttl_in = |value| Record::parse(value).unwrap().id().ttl();
         assert_eq!(ttl_in("1 7 f 1000000000033600000 a\nt\n"), Some(ttl));
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn an_id_has_the_stamp() {
-        let id = Id { boot: 255, sequence: sequence(180_000_000_001, Duration::from_secs(60)) };
+        let id = Id { boot: 255, sequence: sequence(180_000_000_001, Duration::from_mins(1)) };
         assert_eq!(id.to_string(), "00000000000000ff-2800000000010060000");
         assert_eq!(Id::parse(&id.to_string()).unwrap().stamp(), Some(180_000_000_001));
     }

@@ -10,7 +10,7 @@ use chitchat_protocol::{NodeId, Timestamp};
 
 /// How long a broadcast is remembered after its deadline. A copy expires later than its original by
 /// the time that it spent in transit.
-const LINGER: Duration = Duration::from_secs(600);
+const LINGER: Duration = Duration::from_mins(10);
 /// Maximum number of hashes per member, which bounds the memory that it can consume. This is three
 /// times what an honest state can hold, so only expired broadcasts are evicted early.
 const MAX_PER_OWNER: usize = 65_536;

@@ -125,7 +125,7 @@ mod tests {
         let (release, released) = std::sync::mpsc::channel();
         runtime.spawn(run_blocking(move || {
             start.send(()).unwrap();
-            released.recv_timeout(Duration::from_secs(60))
+            released.recv_timeout(Duration::from_mins(1))
         }));
         runtime.block_on(started).unwrap();
         drop(runtime);

@@ -16,7 +16,7 @@ const STEPS: usize = 24;
 const BRIEF_TTL: Duration = Duration::from_secs(4);
 const LONG_TTL: Duration = Broadcast::MAX_TTL;
 /// Longer than a reader remembers a broadcast that has expired.
-const LONG_PAUSE: Duration = Duration::from_secs(660);
+const LONG_PAUSE: Duration = Duration::from_mins(11);
 
 /// No run gets a broadcast twice, or those in a sender's own state out of order. Texts are numbers
 /// that grow.

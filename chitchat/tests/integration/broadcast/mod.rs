@@ -19,7 +19,7 @@ use chitchat::{Broadcast, ChitchatHandle};
 use crate::common::{Random, noise, soon};
 
 const TOPIC: &str = "topic";
-const TTL: Duration = Duration::from_secs(120);
+const TTL: Duration = Duration::from_mins(2);
 const PREFIX: &str = "chitchat:broadcast/";
 const RELAYED: &str = "chitchat:broadcast/relayed/";
 

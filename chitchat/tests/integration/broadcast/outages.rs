@@ -58,7 +58,7 @@ async fn what_was_queued_during_a_pause_expires_on_time() {
     cluster.node(0).set_with_ttl("lease", "held", TTL).unwrap();
     cluster.run_rounds(2).await;
     cluster.crash(0);
-    cluster.run_for(TTL + Duration::from_secs(660)).await;
+    cluster.run_for(TTL + Duration::from_mins(11)).await;
     // It must not be taken for as old as the pause.
     cluster.node(1).broadcast(TOPIC, "recent", TTL).unwrap();
     cluster.run_rounds(1).await;

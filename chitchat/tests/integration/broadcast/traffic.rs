@@ -6,7 +6,7 @@ use super::*;
 
 const NODES: usize = 20;
 const SENDER: usize = 7;
-const LONG_TTL: Duration = Duration::from_secs(600);
+const LONG_TTL: Duration = Duration::from_mins(10);
 
 /// Restarts a sender of `count` broadcasts. Returns the number of relays, and the bytes on the
 /// network for sending and for relaying.

@@ -11,7 +11,7 @@ use chitchat_test_support::process::output;
 use chitchat_test_support::wait::holds_within;
 
 /// Only for tests that hang. Says nothing about how long anything takes.
-const GUARD: Duration = Duration::from_secs(120);
+const GUARD: Duration = Duration::from_mins(2);
 
 /// Waits for a future that must complete.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {

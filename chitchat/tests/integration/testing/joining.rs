@@ -42,7 +42,7 @@ async fn join(cluster: &mut Cluster) -> Duration {
 /// What a node has once it has joined.
 async fn joined(cluster: &Cluster, node: usize) -> Arc<ClusterStateSnapshot> {
     let node = cluster.node(node);
-    let joined = tokio::time::timeout(Duration::from_secs(60), node.joined()).await;
+    let joined = tokio::time::timeout(Duration::from_mins(1), node.joined()).await;
     joined.unwrap_or_else(|_| panic!("not joined: {}", cluster.report())).expect("it runs");
     node.snapshot()
 }
@@ -215,7 +215,7 @@ fn a_node_that_is_cut_off_in_its_first_transfer_has_joined_but_is_not_synced() {
         soon("the transfer is under way", progress).await;
         cluster.isolate(newcomer);
         assert_eq!(joined(&cluster, newcomer).await.len(), 1);
-        let minute = Duration::from_secs(60);
+        let minute = Duration::from_mins(1);
         assert!(tokio::time::timeout(minute, node.synced()).await.is_err());
         assert!(!node.is_synced());
 
@@ -429,7 +429,7 @@ fn a_node_that_is_paused_while_it_joins_is_synced_only_with_the_nodes_that_have_
                 .conditions(Conditions::default().with_latency(latency..=latency))
                 .start()
                 .await;
-            cluster.node(4).set_with_ttl("lease", "value", Duration::from_secs(600)).unwrap();
+            cluster.node(4).set_with_ttl("lease", "value", Duration::from_mins(10)).unwrap();
             cluster.run_rounds(20).await;
             let newcomer = cluster.add_node().await;
             cluster.run_for(latency * hops_before_pause + latency / 2).await;
@@ -458,7 +458,7 @@ fn a_node_that_restarts_and_dies_before_its_keys_have_arrived_is_named() {
         cluster.restart(2).await;
         cluster.run_rounds(2).await;
         cluster.crash(2);
-        cluster.run_for(Duration::from_secs(120)).await;
+        cluster.run_for(Duration::from_mins(2)).await;
         assert!(cluster.node(0).snapshot().node("node-2").is_none());
         let named = std::iter::from_fn(|| notices.try_next()).filter_map(|notice| match notice {
             Ok(OperatorNotice::Node(Notice::DiedWhileRestarting { node_id, .. })) => Some(node_id),

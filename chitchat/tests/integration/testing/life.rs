@@ -161,7 +161,7 @@ fn the_generation_is_the_virtual_wall_clock() {
         cluster.restart(1).await;
         let passed = Duration::from_millis(cluster.node(1).id().generation_id - before);
         assert!(passed >= downtime, "{passed:?}");
-        assert!(passed <= cluster.elapsed() && from < Duration::from_secs(60));
+        assert!(passed <= cluster.elapsed() && from < Duration::from_mins(1));
     });
 }
 

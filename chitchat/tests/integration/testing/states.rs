@@ -7,7 +7,7 @@ use chitchat::{LiveValues, NodeState, NodeStatus};
 
 #[test]
 fn a_built_state_has_the_given_values() {
-    let since = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+    let since = SystemTime::UNIX_EPOCH + Duration::from_hours(500000);
     let node: NodeState = NodeStateBuilder::new("node-1")
         .generation_id(7)
         .status(NodeStatus::Dead)

@@ -141,7 +141,7 @@ fn a_panic_of_a_task_fails_the_test() {
     };
     let waits = find_failure(1, async |seed| {
         let mut cluster = ClusterBuilder::new(seed, 1).start_with(late).await;
-        cluster.run_for(Duration::from_secs(60)).await;
+        cluster.run_for(Duration::from_mins(1)).await;
     });
     let message = waits.expect("it is found while the test waits").message;
     assert!(message.contains("a task of node-0 panicked"), "{message}");
@@ -166,7 +166,7 @@ fn an_invariant_is_looked_at_while_time_passes() {
             many => Err(format!("there are {many}")),
         });
         cluster.until_converged().await;
-        cluster.run_for(Duration::from_secs(60)).await;
+        cluster.run_for(Duration::from_mins(1)).await;
     });
     let message = failure.expect("it is found").message;
     assert!(message.contains("there are few ticks: there are 200\nseed 0, "), "{message}");

@@ -9,7 +9,7 @@ use crate::join::Inputs;
 
 /// How long a node that has no other seeds waits for its stored peers. Their hosts may still be
 /// booting, but they may also be gone for good.
-const STORED_PEER_TIMEOUT: Duration = Duration::from_secs(60);
+const STORED_PEER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What a driver has found out about the seeds; see
 /// [`Node::set_seed_facts`](crate::Node::set_seed_facts).

@@ -10,7 +10,7 @@ use crate::log::{InitialEntry, OwnLog, SLICE_ENTRIES, VersionedValue, Writes};
 use crate::log::{ListedWrite, OwnLimits};
 use crate::time::Timestamp;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn at(ms: i64) -> Timestamp {
     Timestamp::from_millis(ms)
@@ -273,7 +273,7 @@ fn watermark_moves_at_most_once_in_a_quarter_of_the_grace_period() {
 
 #[test]
 fn watermark_moves_at_most_every_30_seconds_with_a_long_grace_period() {
-    let hour = Duration::from_secs(3_600);
+    let hour = Duration::from_hours(1);
     let mut own = own();
     for second in 0..100 {
         own.set("k", &second.to_string(), None, at(second * 1_000)).unwrap();

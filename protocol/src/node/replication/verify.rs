@@ -30,7 +30,7 @@ use crate::tuning::{BAN, PRICE_OF_UNTRUSTED_CREDENTIAL};
 
 /// The price of a wrong signature that came without its credential. Asking the same peer sooner
 /// would only bring the same signature again.
-const PRICE_OF_WRONG_SIGNATURE: Duration = Duration::from_secs(60);
+const PRICE_OF_WRONG_SIGNATURE: Duration = Duration::from_mins(1);
 
 /// The number of members to verify again in one step, which takes a few milliseconds.
 const MEMBERS_PER_STEP: usize = 50;

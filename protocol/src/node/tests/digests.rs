@@ -226,7 +226,7 @@ fn a_cluster_recovers_from_a_long_outage() {
     let mut net = Net::with(7, &[range(2, 2); 6]);
     net.expect_within(10, "agreement", Net::is_converged);
     net.loss = 1.0;
-    net.run_for(Duration::from_secs(60));
+    net.run_for(Duration::from_mins(1));
     net.loss = 0.0;
     net.expect_within(20, "agreement after the silence", Net::is_converged);
     assert_eq!(nobody_is_ahead(&net), Ok(()));

@@ -15,7 +15,7 @@ fn count(net: &Net, kind: Sort, from: usize) -> usize {
 #[test]
 fn two_nodes_without_a_common_version_are_told_of_it_once_and_stay_quiet() {
     let mut net = Net::with(1, &[range(2, 2), range(3, 3)]);
-    net.run_for(Duration::from_secs(120));
+    net.run_for(Duration::from_mins(2));
     for (host, other) in [(0, 1), (1, 0)] {
         let theirs = net.node(other).config().wire_versions;
         assert_eq!(net.version_notices(host), [(None, Some(net.hosts[other].addr), theirs)]);
@@ -73,7 +73,7 @@ fn a_node_that_has_a_version_in_common_with_both_passes_on_what_they_write() {
 
     net.write(2, "key", None);
     net.write(3, "other", Some("later"));
-    net.run_for(Duration::from_secs(60));
+    net.run_for(Duration::from_mins(1));
     assert!(net.is_converged());
 
     // They communicate only through the node in the middle, and each has reported the incompatible
@@ -91,7 +91,7 @@ fn a_node_that_has_a_version_in_common_with_both_passes_on_what_they_write() {
     // Nor do they try to reach each other when one is dead, as nodes usually do.
     net.sent.clear();
     net.stop(3);
-    net.run_for(Duration::from_secs(300));
+    net.run_for(Duration::from_mins(5));
     assert_eq!(net.node(2).snapshot().dead_nodes().count(), 1);
     assert_eq!(net.sent.iter().filter(|sent| sent.is_between(2, 3)).count(), 0);
     assert!(net.sent.iter().any(|sent| sent.is_between(1, 3)));

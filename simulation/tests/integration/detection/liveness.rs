@@ -9,7 +9,7 @@ use chitchat_simulation::{
     HostId, Sim, Tail, first_cases, fixed_seeds, quick_or_full, worker_thread,
 };
 
-const HALF_AN_HOUR: Duration = Duration::from_secs(1_800);
+const HALF_AN_HOUR: Duration = Duration::from_mins(30);
 
 /// Three disconnected peers with different heartbeats of node-0, which has been dead for
 /// `dead_for`.
@@ -141,7 +141,7 @@ fn up_for_long(generation: Option<u64>) -> Sim {
         config.reject_future_generations = false;
         config.generation_id = generation;
     });
-    sim.run_for(Duration::from_secs(quick_or_full(1, 24) * 3600));
+    sim.run_for(Duration::from_hours(quick_or_full(1, 24)));
     assert!(sim.all_see_all());
     sim.kill(3);
     sim.run_for(Duration::from_secs(5));
@@ -301,7 +301,7 @@ fn a_node_that_hears_nobody_for_long_goes_on_running() {
     };
     let worker = worker_thread().spawn(simulate).expect("a thread");
 
-    let outcome = receiver.recv_timeout(Duration::from_secs(120));
+    let outcome = receiver.recv_timeout(Duration::from_mins(2));
     assert_eq!(outcome, Ok((1, true)), "a timeout: the node never returned from a call");
     worker.join().expect("no panic");
 }
@@ -415,7 +415,7 @@ fn nodes_that_were_up_before_their_seed_join_soon_after_its_start() {
         let host = sim.add_host(Sim::config(&format!("node-{index}")), &[seed]);
         sim.start(host);
     }
-    sim.run_for(Duration::from_secs(60));
+    sim.run_for(Duration::from_mins(1));
     sim.start(seed);
     sim.expect_within(5, "all see all", Sim::all_see_all);
 }
@@ -429,7 +429,7 @@ fn halves_that_forgot_each_other_are_joined_again_by_their_seeds() {
     sim.run_rounds(20);
     let (one, other): (Vec<HostId>, Vec<HostId>) = (0..8).partition(|host| *host < 4);
     sim.links.partition(&one, &other);
-    sim.run_for(Duration::from_secs(120));
+    sim.run_for(Duration::from_mins(2));
     assert!(sim.running().all(|(_, host)| host.snapshot().len() == 4), "forgotten");
     sim.links.heal();
     sim.expect_within(40, "all see all", Sim::all_see_all);

@@ -140,7 +140,7 @@ fn a_tombstone_lives_for_the_grace_period_whatever_the_number_of_versions() {
     // A grace period of 60 s, and up to a million writes in one second.
     let writes = quick_or_full(100_000, 1_000_000);
     let mut sim = Sim::cluster_with(2, 2, LinkLimits::default(), |config| {
-        config.marked_for_deletion_grace_period = Duration::from_secs(60);
+        config.marked_for_deletion_grace_period = Duration::from_mins(1);
     });
     sim.run_rounds(4);
     sim.set(0, "k", "v");

@@ -6,8 +6,8 @@ use chitchat_protocol::{LinkLimits, NodeStatus, Target};
 use chitchat_simulation::{HostId, Sim, fixed_seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The messages that the running nodes send to dead ones during this time, per node.
 fn tries(sim: &mut Sim, time: Duration) -> u64 {
@@ -74,7 +74,7 @@ fn merge(seed: u64, half: usize, apart: Duration, skipped: Duration) -> Duration
 const PARTITIONS: [(Duration, Duration); 3] = [
     (MINUTE, Duration::from_secs(5)),
     (HOUR, Duration::from_secs(30)),
-    (Duration::from_secs(20 * 3_600), MINUTE),
+    (Duration::from_hours(20), MINUTE),
 ];
 
 /// Simulates the rounds of at most `awake` of each partition.

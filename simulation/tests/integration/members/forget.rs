@@ -113,14 +113,14 @@ fn a_node_that_only_some_take_for_dead_is_back_there_as_soon_as_it_is_heard() {
         sim.expect_within(20, "it is back", |sim| {
             sim.all_see_all() && sim.all_have(0..2, "node-4", "key", Some("value"))
         });
-        sim.run_for(Duration::from_secs(60));
+        sim.run_for(Duration::from_mins(1));
         assert!(sim.all_see_all() && sim.all_equal(), "{}", sim.describe());
         for host in 2..4 {
             assert_eq!(story(&sim, host, "node-4"), ["joined"], "seed {seed}, host {host}");
         }
         // Its next death is another matter.
         kill_and_notice(&mut sim, 4);
-        sim.run_for(Duration::from_secs(60));
+        sim.run_for(Duration::from_mins(1));
         assert!(sim.all_give("node-4", Some(NodeStatus::Dead)), "{}", sim.describe());
     }
 }
@@ -149,7 +149,7 @@ fn a_joiner_that_knows_a_forgotten_node_from_one_that_missed_it_brings_it_back_t
         sim.set_seeds(joiner, vec![Sim::addr_of(1), Sim::addr_of(4)]);
         sim.expect_within(200, "it is gone", |sim| sim.all_give("node-5", None));
         sim.links.heal();
-        sim.run_for(Duration::from_secs(60));
+        sim.run_for(Duration::from_mins(1));
         assert!(sim.all_give("node-5", None), "{}", sim.describe());
         for host in 1..4 {
             let story = story(&sim, host, "node-5");
@@ -176,7 +176,7 @@ fn a_member_that_asks_to_forget_everybody_has_no_power_over_the_living() {
     sim.expect_within(10, "its log is everywhere", |sim| {
         (0..6).all(|host| sim.host(host).state_of("liar").is_some_and(|it| it.max_version() == 8))
     });
-    sim.run_for(Duration::from_secs(120));
+    sim.run_for(Duration::from_mins(2));
     for host in 0..6 {
         for of in (0..6).filter(|of| *of != host) {
             assert_eq!(story(&sim, host, &format!("node-{of}")), ["joined"], "host {host}");
@@ -202,15 +202,15 @@ fn nobody_can_ask_in_advance_to_forget_the_later_runs_of_a_node() {
         (0..6).all(|host| sim.host(host).state_of("liar").is_some_and(|it| it.max_version() == 3))
     });
     kill_and_notice(&mut sim, 5);
-    sim.run_for(Duration::from_secs(60));
+    sim.run_for(Duration::from_mins(1));
     assert_eq!(story(&sim, 0, "node-5"), ["joined", "failed"]);
 }
 
 #[test]
 fn a_node_asks_to_forget_a_bounded_number_of_others() {
     let mut sim = Sim::cluster_with(5, 2, LinkLimits::default(), |config| {
-        config.dead_node_grace_period = Some(Duration::from_secs(600));
-        config.marked_for_deletion_grace_period = Duration::from_secs(60);
+        config.dead_node_grace_period = Some(Duration::from_mins(10));
+        config.marked_for_deletion_grace_period = Duration::from_mins(1);
     });
     sim.run_rounds(20);
     let passer_by = |number: usize| format!("passer-by-{number}");

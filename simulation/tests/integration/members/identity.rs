@@ -194,7 +194,7 @@ fn a_question_that_is_played_back_keeps_a_node_from_its_only_seed_for_a_while_on
 fn a_seed_that_asks_nobody_and_comes_back_with_a_lower_generation_is_live_soon() {
     // Found by fuzzing, rule L4: the only seed is the node's own address. So it learned nothing
     // from replies to its requests, and its peers ignored its state.
-    for away in [Duration::from_secs(10), Duration::from_secs(60)] {
+    for away in [Duration::from_secs(10), Duration::from_mins(1)] {
         let mut sim = Sim::cluster_with(7, 3, LinkLimits::default(), |config| {
             config.dead_node_grace_period = Some(Duration::from_secs(40));
         });
@@ -223,7 +223,7 @@ fn a_forged_report_about_oneself_is_answered_by_a_later_generation_and_loses_not
         |own| {
             let generation_id = own.incarnation.generation_id + 1_000;
             let incarnation = Incarnation { generation_id, ..own.incarnation };
-            SelfReport { incarnation, age: Some(Duration::from_secs(3_600)), ..own }
+            SelfReport { incarnation, age: Some(Duration::from_hours(1)), ..own }
         },
     ];
     for (number, forgery) in forgeries.iter().enumerate() {

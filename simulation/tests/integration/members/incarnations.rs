@@ -339,7 +339,7 @@ fn a_member_whose_clock_falls_behind_keeps_its_generation() {
 #[test]
 fn a_lower_generation_stays_hidden_from_the_only_node_that_remembers_it_until_they_meet() {
     let mut sim = Sim::cluster_with(1, 3, LinkLimits::default(), |config| {
-        config.dead_node_grace_period = Some(Duration::from_secs(60));
+        config.dead_node_grace_period = Some(Duration::from_mins(1));
     });
     sim.expect_within(20, "all see all", Sim::all_see_all);
     sim.links.partition(&[1], &[2]);

@@ -120,7 +120,7 @@ fn a_snapshot_says_since_when_a_node_has_its_status() {
     }
     sim.kill(3);
     let death = sim.now();
-    sim.run_for(Duration::from_secs(60));
+    sim.run_for(Duration::from_mins(1));
     let failed = |event: &Event| matches!(event, Event::Failed { .. });
     for host in 0..3 {
         let noticed = sim.host(host).times_of(failed)[0];
@@ -215,7 +215,7 @@ fn a_dead_node_goes_in_time_although_somebody_joins_every_two_seconds() {
     }
     sim.run_for(interval * 2);
     assert!(sim.all_give("node-4", None), "gone everywhere: {}", sim.describe());
-    sim.run_for(Duration::from_secs(60));
+    sim.run_for(Duration::from_mins(1));
     assert!(sim.all_give("node-4", None), "and for ever");
 }
 
@@ -329,7 +329,7 @@ fn flapping_nodes_leave_no_trace_beyond_their_grace_period() {
         sim.run_rounds(5);
         sim.kill(guest);
     }
-    sim.run_for(grace() + Duration::from_secs(120));
+    sim.run_for(grace() + Duration::from_mins(2));
     for (_, host) in sim.running() {
         assert_eq!(host.snapshot().len(), 4, "{}", sim.describe());
         let counters = host.running().counters();

@@ -49,7 +49,7 @@ fn many_nodes_with_room_for_thirty_two_peers_each_are_one_cluster() {
     sim.run_rounds(4);
 
     let mut peers: BTreeMap<SocketAddr, BTreeSet<SocketAddr>> = BTreeMap::new();
-    let minute = sim.now() + Duration::from_secs(60);
+    let minute = sim.now() + Duration::from_mins(1);
     while sim.now() < minute {
         sim.tap = Some(Vec::new());
         sim.run_rounds(1);

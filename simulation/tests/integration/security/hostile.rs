@@ -426,7 +426,7 @@ fn a_flood_of_ten_thousand_joiners_evicts_no_live_node() {
     // Rule L8: with a limit of 40 nodes, live authenticated nodes stay, whatever else arrives.
     let mut sim = Sim::cluster_with(13, 10, LinkLimits::default(), |config| {
         config.limits.max_nodes = 40;
-        config.dead_node_grace_period = Some(Duration::from_secs(60));
+        config.dead_node_grace_period = Some(Duration::from_mins(1));
     });
     sim.run_rounds(10);
     assert!(sim.all_see_all());

@@ -82,7 +82,7 @@ fn a_token_is_valid_only_at_its_issuer_and_for_two_minutes() {
     assert!(accepts_token(&mut sim, 0, own, token));
     assert!(!accepts_token(&mut sim, 1, own, token));
 
-    sim.run_for(Duration::from_secs(120));
+    sim.run_for(Duration::from_mins(2));
     assert!(!accepts_token(&mut sim, 0, own, token));
 }
 
@@ -151,7 +151,7 @@ fn a_spoofed_request_does_not_change_the_generation_of_its_recipient() {
         let mut sim = cluster(LinkLimits::default());
         let own = sim.host(0).running().incarnation();
         let incarnation = Incarnation { generation_id: own.generation_id + 1, ..own };
-        let age = Duration::from_secs(60);
+        let age = Duration::from_mins(1);
         let mut sender = if poses_as_duplicate {
             Puppet { incarnation, age, ..Puppet::new("node-0", 1) }
         } else {

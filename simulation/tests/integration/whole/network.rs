@@ -30,7 +30,7 @@ fn random_faults_bring_back_no_deleted_key_and_lose_no_unchanged_one() {
         if agreement.is_none() && superseded(sim) > before {
             // A node that has restarted with a lower generation can learn that only from a peer that
             // remembers the higher one. The two may have no direct contact for minutes (rule P8).
-            agreement = sim.run_until(Duration::from_secs(300), agreed);
+            agreement = sim.run_until(Duration::from_mins(5), agreed);
         }
         if agreement.is_none() {
             panic!("no agreement after 60 calm rounds and {wait:?}: {}", sim.describe());

@@ -17,7 +17,7 @@ pub use self::running::Running;
 use crate::wait::{block_for, finishes_within};
 
 /// A command can be a compiler, or a whole test with deadlines of its own.
-const COMMAND_LIMIT: Duration = Duration::from_secs(600);
+const COMMAND_LIMIT: Duration = Duration::from_mins(10);
 
 /// Locked for reading while a process starts.
 pub(crate) static SPAWNING: RwLock<()> = RwLock::new(());

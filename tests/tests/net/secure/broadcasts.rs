@@ -27,7 +27,7 @@ pub(crate) async fn nothing_is_relayed_for_a_revoked_member<W: Wire>(wire: W) {
     let seeds = alice.local_addrs().to_vec();
     let run = async |node_id: &str, identity: TlsConfig, text: &str| {
         let node = start(&wire, node_id, identity, &seeds).await;
-        node.broadcast("topic", text, Duration::from_secs(600)).unwrap();
+        node.broadcast("topic", text, Duration::from_mins(10)).unwrap();
         until(text, || unexpired(&alice).contains(&(text.to_owned(), false))).await;
         node.abort().await;
     };

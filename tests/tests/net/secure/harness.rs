@@ -21,7 +21,7 @@ use rustls::pki_types::CertificateRevocationListDer;
 use tokio::time::timeout;
 
 /// Timeout for tests that hang. Nothing takes nearly this long.
-pub(crate) const GUARD: Duration = Duration::from_secs(60);
+pub(crate) const GUARD: Duration = Duration::from_mins(1);
 pub(crate) const CLUSTER: &str = "secure";
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -84,8 +84,7 @@ pub(crate) fn revocation_list(
 /// Issues a certificate that expires soon.
 pub(crate) fn brief_identity(ca: &ClusterCa, node_id: &str, validity: Duration) -> TlsConfig {
     let now = SystemTime::now();
-    let options =
-        IssueOptions::new(node_id).validity(now - Duration::from_secs(60), now + validity);
+    let options = IssueOptions::new(node_id).validity(now - Duration::from_mins(1), now + validity);
     ca.issue_with(options).unwrap().tls_config().unwrap()
 }
 

@@ -15,7 +15,7 @@ use rustls::{
 use tokio::sync::mpsc::UnboundedReceiver;
 
 pub(crate) const ALPN: &[u8] = b"test/1";
-pub(crate) const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 pub(crate) fn now() -> SystemTime {
     SystemTime::now()
@@ -36,7 +36,7 @@ pub(crate) fn node(ca: &ClusterCa, id: &str) -> NodeTls {
 
 /// Receives an event, and fails if none arrives within ten minutes of virtual time.
 pub(crate) async fn next_event<T>(events: &mut UnboundedReceiver<T>) -> T {
-    let event = tokio::time::timeout(Duration::from_secs(600), events.recv()).await;
+    let event = tokio::time::timeout(Duration::from_mins(10), events.recv()).await;
     event.expect("an event arrives").expect("the node runs")
 }
 

@@ -35,7 +35,7 @@ const MAX_STEP: Duration = Duration::from_millis(1_500);
 /// The step returns to its first length after this time without a dial. Much sooner, and a slow
 /// link would keep causing needless dials. Much later, and one busy period would slow down the
 /// failover long after it.
-const FORGET_DIALS_AFTER: Duration = Duration::from_secs(60);
+const FORGET_DIALS_AFTER: Duration = Duration::from_mins(1);
 /// How often a silent connection is checked for an answer. It is a fraction of the shortest step,
 /// so that a needless dial is cancelled soon. Polling runs only during a failover, so it costs an
 /// idle node nothing. A notification would have to come from each protocol's path for received data.

@@ -34,7 +34,7 @@ const LONGEST_RETRY: Duration = Duration::from_secs(30);
 /// The minimum time on the fallback before a warning. There is none if the first retry succeeds.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 /// The minimum time between two warnings, across all peers.
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The carriers of all recently connected peers.
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use tower::ServiceExt as _;
 /// The gossip interval.
 pub(super) const T: Duration = Duration::from_millis(500);
 /// A wait fails after this virtual time.
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 /// Nodes that are named after their index. The readers come first.
 pub(super) struct Cluster {

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::harness::{Cluster, Reader, T, addr, summary};
 use crate::http::common::get;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const RECOVERY: Duration = Duration::from_secs(10);
 
 /// Node 0 has been cut off from three servers for a minute.

@@ -11,7 +11,7 @@ use super::harness::{DETECTION, Harness, PACE, Run, SEEDS, version_at};
 /// A node that meets no running cluster in this time may take its cluster for new, and so may one
 /// that has waited for a minute.
 pub(super) const FOUNDING: Duration = Duration::from_secs(3);
-pub(super) const LONGEST_JOIN: Duration = Duration::from_secs(60);
+pub(super) const LONGEST_JOIN: Duration = Duration::from_mins(1);
 
 /// The snapshot of a synced seed, with the index of its run.
 type SeedView = (usize, Arc<ClusterStateSnapshot>);

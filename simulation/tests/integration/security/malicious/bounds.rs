@@ -69,7 +69,7 @@ fn a_claimed_interval_delays_detection_by_at_most_twenty_timeouts() {
     let Harness { mut sim, mut mallory, .. } = Harness::new();
     mallory.heartbeat += 1;
     let mut message = mallory.message(3, mallory.token, Content::Gossip(Gossip::default()));
-    message.header.gossip_interval = Duration::from_secs(3_600);
+    message.header.gossip_interval = Duration::from_hours(1);
     mallory.say(&mut sim, 0, &message.encode());
 
     // On a node that has just started, the timeout is seven rounds.

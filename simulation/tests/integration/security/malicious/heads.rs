@@ -128,7 +128,7 @@ fn a_forger_cannot_relay_keys_for_an_hour() {
     harness.relay([harness.forged(5, &genuine)]);
 
     for (minutes, expected) in [(59, None), (2, Some("real"))] {
-        harness.sim.run_for(Duration::from_secs(minutes * 60));
+        harness.sim.run_for(Duration::from_mins(minutes));
         harness.mallory.beat(&mut harness.sim, 0);
         harness.relay([genuine.clone()]);
         assert_eq!(harness.value(), expected);

@@ -202,7 +202,7 @@ fn a_node_that_was_forgotten_while_it_was_away_returns_whatever_heartbeat_others
         sim.expect_within(20, "it is dead", |sim| {
             others.iter().all(|host| !sim.host(*host).lists_live("node-2"))
         });
-        let (step, long_ago) = ((1 << 20) - 1, Some(Duration::from_secs(60)));
+        let (step, long_ago) = ((1 << 20) - 1, Some(Duration::from_mins(1)));
         for (host, times) in others.iter().flat_map(|host| (1..200).map(move |it| (*host, it))) {
             let claim = Puppet::claim("node-2", incarnation, times * step, 0);
             let push = mallory.push_heartbeats(&[Claim { age: long_ago, ..claim }]);
