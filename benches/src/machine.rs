@@ -18,10 +18,10 @@ pub(crate) fn thread_time() -> Duration {
 
 /// The unit of `/proc/stat`.
 fn ticks_per_second() -> Option<u64> {
-    #[cfg(unix)]
-    return Some(rustix::param::clock_ticks_per_second());
-    #[cfg(not(unix))]
-    None
+    cfg_select! {
+        unix => Some(rustix::param::clock_ticks_per_second()),
+        _ => None,
+    }
 }
 
 /// Seconds of the machine's processors since it started.

@@ -13,10 +13,10 @@ const UNSENT_LIMIT: u32 = 32 << 10;
 
 /// Returns how many files and sockets this process may have open, if that is limited.
 pub(crate) fn open_files() -> Option<u64> {
-    #[cfg(unix)]
-    return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    #[cfg(not(unix))]
-    None
+    cfg_select! {
+        unix => rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
+        _ => None,
+    }
 }
 
 /// Allows listening on a port while old connections are still ending. On Windows the option means
@@ -44,15 +44,14 @@ pub(crate) fn limit_segments(_: &TcpSocket, _: u32) -> io::Result<()> {
 }
 
 /// Applies [`UNSENT_LIMIT`] to the unsent data in the kernel.
-#[cfg(any(target_os = "android", target_os = "linux"))]
 pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
-    // Sandboxes that only resemble Linux may lack the option.
-    socket.set_tcp_notsent_lowat(UNSENT_LIMIT).or_else(|_| limit_buffer(socket))
-}
-
-#[cfg(not(any(target_os = "android", target_os = "linux")))]
-pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
-    limit_buffer(socket)
+    cfg_select! {
+        any(target_os = "android", target_os = "linux") => {
+            // Sandboxes that only resemble Linux may lack the option.
+            socket.set_tcp_notsent_lowat(UNSENT_LIMIT).or_else(|_| limit_buffer(socket))
+        }
+        _ => limit_buffer(socket),
+    }
 }
 
 /// Limits the unsent data with a small send buffer, where `TCP_NOTSENT_LOWAT` is unavailable.

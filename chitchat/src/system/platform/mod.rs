@@ -1,8 +1,15 @@
 //! Platform-specific code: the monotonic clock, and the list of the host's addresses.
 
-#[cfg_attr(any(target_os = "macos", windows), path = "addresses_netdev.rs")]
-#[cfg_attr(not(any(target_os = "macos", windows)), path = "addresses_linux.rs")]
-mod addresses;
+cfg_select! {
+    any(target_os = "macos", windows) => {
+        #[path = "addresses_netdev.rs"]
+        mod addresses;
+    }
+    _ => {
+        #[path = "addresses_linux.rs"]
+        mod addresses;
+    }
+}
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -32,27 +39,27 @@ pub(crate) struct Ipv6Flags {
 
 /// Returns the time since a fixed moment, including any time that the machine was suspended.
 ///
-/// `Instant` excludes that time on these systems, so keys would outlive their time to live.
-#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
+/// `Instant` includes that time only on Windows, so elsewhere keys would outlive their time to live.
 pub(crate) fn continuous_time() -> Duration {
-    use rustix::time::{ClockId, clock_gettime};
+    cfg_select! {
+        any(target_os = "linux", target_os = "android", target_vendor = "apple") => {
+            use rustix::time::{ClockId, clock_gettime};
 
-    // Unlike Linux's clock of this name, Apple's runs during sleep.
-    #[cfg(target_vendor = "apple")]
-    let clock = ClockId::Monotonic;
-    #[cfg(not(target_vendor = "apple"))]
-    let clock = ClockId::Boottime;
-    Duration::try_from(clock_gettime(clock)).unwrap_or_default()
-}
+            let clock = cfg_select! {
+                // Unlike Linux's clock of this name, Apple's runs during sleep.
+                target_vendor = "apple" => ClockId::Monotonic,
+                _ => ClockId::Boottime,
+            };
+            Duration::try_from(clock_gettime(clock)).unwrap_or_default()
+        }
+        _ => {
+            use std::sync::LazyLock;
+            use std::time::Instant;
 
-/// Returns the time since a fixed moment. On Windows, this includes time spent suspended.
-#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-pub(crate) fn continuous_time() -> Duration {
-    use std::sync::LazyLock;
-    use std::time::Instant;
-
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    ORIGIN.elapsed()
+            static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+            ORIGIN.elapsed()
+        }
+    }
 }
 
 #[cfg(test)]
