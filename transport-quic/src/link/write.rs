@@ -1,5 +1,6 @@
 //! Sends a message on its own stream.
 
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,31 +12,27 @@ use crate::code::STREAM_CUT;
 
 /// Resets a stream that is dropped before it is acknowledged. Otherwise half a message would look
 /// complete to the peer, and a whole one would still be retransmitted.
-struct CutOnDrop {
-    stream: SendStream,
-    complete: bool,
-}
-
-impl Drop for CutOnDrop {
-    fn drop(&mut self) {
-        if !self.complete {
-            // It may already have ended.
-            let _ = self.stream.reset(STREAM_CUT);
-        }
-    }
+fn cut_on_drop(stream: SendStream) -> DropGuard<SendStream, impl FnOnce(SendStream)> {
+    DropGuard::new(stream, |mut stream| {
+        // It may already have ended.
+        let _ = stream.reset(STREAM_CUT);
+    })
 }
 
 /// Sends a message with a length prefix, and waits until all of it is acknowledged.
 ///
 /// Returns `false` if the connection closed, or the peer rejected the message.
 pub(super) async fn send_message(stream: SendStream, message: Bytes, priority: i32) -> bool {
-    let mut stream = CutOnDrop { stream, complete: false };
-    if write(&mut stream.stream, message, priority).await.is_none() {
+    let mut stream = cut_on_drop(stream);
+    if write(&mut stream, message, priority).await.is_none() {
         return false;
     }
 
-    stream.complete = matches!(stream.stream.stopped().await, Ok(None));
-    stream.complete
+    let is_complete = matches!(stream.stopped().await, Ok(None));
+    if is_complete {
+        DropGuard::dismiss(stream);
+    }
+    is_complete
 }
 
 /// Like [`send_message`], but abandons the message after `lifetime`.
@@ -49,14 +46,14 @@ pub(super) async fn send_expiring_message(
     lifetime: Duration,
     acknowledgements: &Acknowledgements,
 ) -> bool {
-    let mut stream = CutOnDrop { stream, complete: false };
+    let mut stream = cut_on_drop(stream);
     let sending = async {
-        write(&mut stream.stream, message, priority).await?;
+        write(&mut stream, message, priority).await?;
         loop {
             let next = acknowledgements.next();
             // quinn forgets a stream once all of it is acknowledged, but does not document that.
             // Replace this loop with `stopped` once that no longer leaks memory after a reset.
-            let is_acknowledged = stream.stream.priority().is_err();
+            let is_acknowledged = stream.priority().is_err();
             if is_acknowledged {
                 return Some(());
             }
@@ -64,8 +61,11 @@ pub(super) async fn send_expiring_message(
         }
     };
 
-    stream.complete = matches!(timeout(lifetime, sending).await, Ok(Some(())));
-    stream.complete
+    let is_complete = matches!(timeout(lifetime, sending).await, Ok(Some(())));
+    if is_complete {
+        DropGuard::dismiss(stream);
+    }
+    is_complete
 }
 
 /// Passes the whole message to quinn. Returns `None` if the stream has failed.

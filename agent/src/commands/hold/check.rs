@@ -1,6 +1,7 @@
 //! Runs the health check of the command.
 
 use std::future::pending;
+use std::mem::DropGuard;
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
 use std::time::Duration;
@@ -106,18 +107,12 @@ async fn run_script(script: &str, reaper: &Reaper) -> Result<(), String> {
     let mut command = child::command("/bin/sh", &["-c", script]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
     let shell = command.spawn().map_err(|error| format!("cannot run /bin/sh: {error}"))?;
-    let group = ProcessGroup(Pid::from_child(&shell));
-
-    let status = reaper.exit_of(group.0).await.map_err(|error| error.to_string())?;
-    if status.success() { Ok(()) } else { Err(status.to_string()) }
-}
-
-/// Killed on drop, so that a check leaves no process behind, even if it is cancelled.
-struct ProcessGroup(Pid);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
+    // A check leaves no process behind, even if it is cancelled.
+    let group = DropGuard::new(Pid::from_child(&shell), |group| {
         // It is usually empty by now.
-        let _ = kill_process_group(self.0, Signal::KILL);
-    }
+        let _ = kill_process_group(group, Signal::KILL);
+    });
+
+    let status = reaper.exit_of(*group).await.map_err(|error| error.to_string())?;
+    if status.success() { Ok(()) } else { Err(status.to_string()) }
 }
