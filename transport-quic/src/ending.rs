@@ -76,6 +76,8 @@ pub(crate) fn handshake_failed(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use chitchat_transport::connections::CloseCode;
     use quinn::{ApplicationClose, VarInt};
 
@@ -90,7 +92,7 @@ mod tests {
         for code in [CloseCode::None, CloseCode::Idle, CloseCode::ShuttingDown] {
             assert_eq!(closed(code as u32), End::Orderly);
         }
-        assert!(matches!(closed(CloseCode::Revoked as u32), End::RejectedByPeer(_)));
+        assert_matches!(closed(CloseCode::Revoked as u32), End::RejectedByPeer(_));
         assert_eq!(closed(99), End::Lost("closed with an unknown code"));
         assert_eq!(end_of(&ConnectionError::TimedOut, true, true), End::Orderly);
         assert_eq!(end_of(&ConnectionError::Reset, true, true), End::Lost("reset by the peer"));

@@ -250,6 +250,7 @@ pub trait TransportReceiver: Send + 'static {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeSet;
 
     use super::*;
@@ -268,7 +269,7 @@ mod tests {
             assert!(seen.insert(v4) && seen.insert(v6));
         }
         let only_v6 = options("n", &["[::]:1"]).placeholder_addrs().unwrap();
-        assert!(matches!(only_v6[..], [SocketAddr::V6(_)]));
+        assert_matches!(only_v6[..], [SocketAddr::V6(_)]);
         assert!(options("n", &[]).placeholder_addrs().is_err());
     }
 }

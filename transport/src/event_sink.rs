@@ -275,6 +275,8 @@ impl EventSink {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use chitchat_test_support::wait::soon;
 
@@ -394,9 +396,6 @@ mod tests {
         sink.failure("ENOBUFS");
         assert_eq!(sink.summary(), None);
         assert_eq!(sink.stats().failures.get("ENOBUFS"), Some(&2));
-        assert!(matches!(
-            receiver.try_recv(),
-            Some(Inbound::Report(Report::RejectedByPeer { .. }))
-        ));
+        assert_matches!(receiver.try_recv(), Some(Inbound::Report(Report::RejectedByPeer { .. })));
     }
 }

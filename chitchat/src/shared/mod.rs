@@ -423,6 +423,7 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::AtomicBool;
     use std::sync::{Barrier, mpsc};
     use std::time::Duration;
@@ -503,7 +504,7 @@ mod tests {
         });
         assert!(poison.join().is_err());
         let error = handle.set("k", "w").unwrap_err();
-        assert!(matches!(error, Error::Closed { reason: CloseReason::Panicked(_) }), "{error:?}");
+        assert_matches!(error, Error::Closed { reason: CloseReason::Panicked(_) });
         assert!(handle.node_health("x").is_err());
         assert_eq!(handle.get("k").as_deref(), Some("v"));
         assert_eq!(handle.stats().publications, 1);

@@ -1,5 +1,6 @@
 //! Batches of writes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
@@ -65,7 +66,7 @@ async fn a_batch_with_a_rejected_write_changes_nothing() {
     ];
     for (batch, expected) in rejections {
         let error = node.apply_batch(&batch).unwrap_err();
-        assert!(matches!(&error, Error::Rejected(error) if *error == expected), "{error}");
+        assert_matches!(&error, Error::Rejected(error) if *error == expected);
         assert_eq!((node.get("old").is_some(), node.get("new")), (true, None));
     }
     // The delete makes room for the new value.

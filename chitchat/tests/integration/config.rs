@@ -1,5 +1,6 @@
 //! Invalid configurations and their error messages.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat::{ChitchatConfig, ChitchatConfigBuilder, ConfigError, protocol};
@@ -62,20 +63,20 @@ fn empty_ids_are_rejected() {
 fn a_text_that_is_no_address_is_named_with_its_option() {
     for text in ["localhost:7280", "127.0.0.1", ":7280", "::1:7280x", ""] {
         let (error, message) = rejection(valid().listen([text]));
-        assert!(matches!(error, ConfigError::BadAddress { option: "listen", .. }), "{error:?}");
+        assert_matches!(error, ConfigError::BadAddress { option: "listen", .. });
         assert!(message.contains(&format!("{text:?}")), "{message}");
     }
     let (error, _) = rejection(valid().advertise(["nowhere"]));
-    assert!(matches!(error, ConfigError::BadAddress { option: "advertise", .. }), "{error:?}");
+    assert_matches!(error, ConfigError::BadAddress { option: "advertise", .. });
 }
 
 #[test]
 fn addresses_that_nobody_could_dial_are_not_advertised() {
     for addr in ["0.0.0.0:7280", "[::]:7280", "203.0.113.7:0", "224.0.0.1:7280"] {
         let (error, text) = rejection(valid().advertise([addr]));
-        assert!(
-            matches!(error, ConfigError::Protocol(protocol::ConfigError::BadAdvertiseAddr { .. })),
-            "{error:?}"
+        assert_matches!(
+            error,
+            ConfigError::Protocol(protocol::ConfigError::BadAdvertiseAddr { .. })
         );
         assert!(text.contains(addr), "{text}");
     }
@@ -90,7 +91,7 @@ fn a_seed_is_a_host_and_a_port() {
     }
     for seed in ["seed:0", "seed:port", "seed:65536", ":7280", "2001:db8::7:7280", "0.0.0.0:1"] {
         let (error, text) = rejection(valid().seeds([seed]));
-        assert!(matches!(error, ConfigError::BadSeed { .. }), "{error:?}");
+        assert_matches!(error, ConfigError::BadSeed { .. });
         assert!(text.contains(seed), "{text}");
     }
 }

@@ -1,5 +1,6 @@
 //! Seeds and contacts at run time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat::transport::memory::MemoryNetwork;
@@ -43,7 +44,7 @@ async fn a_bad_seed_changes_nothing_and_a_removed_one_is_no_longer_tried() {
     let network = MemoryNetwork::new(1);
     let node = start(&network, 2).await;
     node.set_seeds(["10.0.0.1:7280"]).unwrap();
-    assert!(matches!(node.set_seeds(["10.0.0.3:7280", "no-port"]), Err(Error::BadSeed(_))));
+    assert_matches!(node.set_seeds(["10.0.0.3:7280", "no-port"]), Err(Error::BadSeed(_)));
     assert_eq!(node.snapshot().seeds(), ["10.0.0.1:7280"]);
     node.set_seeds([""; 0]).unwrap();
     soon("it has no seed to wait for", node.joined()).await.unwrap();
@@ -72,12 +73,12 @@ async fn one_contact_merges_two_clusters() {
 async fn a_contact_without_a_new_reply_fails_and_is_not_repeated() {
     let network = MemoryNetwork::new(1);
     let node = start(&network, 1).await;
-    assert!(matches!(node.contact("10.0.0.2:7280").await, Err(Error::Unreachable { .. })));
+    assert_matches!(node.contact("10.0.0.2:7280").await, Err(Error::Unreachable { .. }));
     let late = start(&network, 2).await;
     sleep(MINUTE).await;
     assert_eq!(live(&node.snapshot()), 1);
     node.contact("10.0.0.2:7280").await.unwrap();
     late.shutdown().await.unwrap();
     sleep(Duration::from_millis(100)).await;
-    assert!(matches!(node.contact("10.0.0.2:7280").await, Err(Error::Unreachable { .. })));
+    assert_matches!(node.contact("10.0.0.2:7280").await, Err(Error::Unreachable { .. }));
 }

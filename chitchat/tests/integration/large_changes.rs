@@ -1,5 +1,6 @@
 //! Changes of thousands of keys at once.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -37,15 +38,15 @@ async fn readers_get_every_event_in_order_and_let_other_tasks_run() {
     });
     for (expected, _) in entries("1") {
         let event = soon("an event arrives", events.next()).await;
-        assert!(matches!(event, Some(Ok(Event::KeySet { key, .. })) if *key == expected));
+        assert_matches!(event, Some(Ok(Event::KeySet { key, .. })) if *key == expected);
     }
     assert!(turns.swap(0, Relaxed) > 10);
     for (expected, _) in entries("1") {
         let event = soon("an event arrives", subscription.next()).await;
-        assert!(matches!(event, Some(KeyEvent::Set { key, .. }) if *key == expected));
+        assert_matches!(event, Some(KeyEvent::Set { key, .. }) if *key == expected);
     }
     assert!(turns.load(Relaxed) > 10);
-    assert!(matches!(events.try_next(), Some(Ok(Event::KeySet { key, .. })) if &*key == "last"));
+    assert_matches!(events.try_next(), Some(Ok(Event::KeySet { key, .. })) if &*key == "last");
 
     let mut existing = node.subscribe("k/").with_existing();
     assert_eq!(std::iter::from_fn(|| existing.try_next()).count(), KEYS);
@@ -63,7 +64,7 @@ async fn a_large_write_ends_and_loses_nothing_beside_a_thread_that_writes_all_th
             while !is_done.load(Relaxed) {
                 node.set(format!("other/{}", written.fetch_add(1, Relaxed)), "").unwrap();
                 let keys = node.snapshot().self_state().map(|it| it.iter_prefix("k/1999").count());
-                assert!(matches!(keys, Some(0 | 11)), "{keys:?}");
+                assert_matches!(keys, Some(0 | 11));
             }
         });
         let changed = node.replace_prefix("k/", entries("1"));

@@ -1,5 +1,6 @@
 //! How nodes stop, and which errors they survive.
 
+use std::assert_matches;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -164,7 +165,7 @@ async fn death_by(fault: Fault) -> CloseReason {
     assert_eq!(soon("those who wait are told", joining).await.unwrap().unwrap_err(), closed);
     assert_eq!(soon("the watcher wakes", watcher.changed()).await.unwrap_err(), closed);
     // Earlier events can still be read, then streams end.
-    assert!(matches!(soon("the stream yields", events.next()).await, Some(Ok(_))));
+    assert_matches!(soon("the stream yields", events.next()).await, Some(Ok(_)));
     assert_eq!(soon("the stream yields", events.next()).await, None);
     assert!(soon("the stream yields", subscription.next()).await.is_some());
     assert_eq!(soon("the stream yields", subscription.next()).await, None);

@@ -1,5 +1,6 @@
 //! The content of the log.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -133,7 +134,7 @@ fn returning_from_main_with_a_running_node_is_no_error() {
         .block_on(async { spawn_at(&MemoryNetwork::new(1), "10.0.0.1", virtual_node("a")).await });
     lines.take();
     drop(runtime);
-    assert!(matches!(lines.take()[..], [(Level::INFO, _)]));
+    assert_matches!(lines.take()[..], [(Level::INFO, _)]);
 }
 
 #[tokio::test(start_paused = true)]

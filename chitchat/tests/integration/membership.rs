@@ -1,5 +1,6 @@
 //! Membership in virtual time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat::transport::memory::MemoryNetwork;
@@ -204,7 +205,7 @@ async fn a_forgotten_node_is_gone_when_the_call_returns_and_soon_from_all() {
     let c = spawn_at(&network, "10.0.0.3", node("c")).await;
     until(&a, "all live", |now| live(now) == 3).await;
     let error = a.forget("c").unwrap_err();
-    assert!(matches!(error, Error::NotForgotten(ForgetError::Alive { .. })), "{error}");
+    assert_matches!(error, Error::NotForgotten(ForgetError::Alive { .. }));
     c.abort().await;
     until(&a, "c is dead", |now| live(now) == 2).await;
     let (_, mut events) = b.events();

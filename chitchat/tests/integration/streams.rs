@@ -1,5 +1,6 @@
 //! Events, subscriptions and snapshots.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -162,7 +163,7 @@ async fn own_writes_can_be_read_at_once() {
         assert_eq!(node.get("k").as_deref(), Some(&*n.to_string()));
         let state = node.snapshot().self_state().cloned().unwrap();
         assert_eq!(state.get_versioned("k").unwrap().version(), version);
-        assert!(matches!(events.try_next(), Some(Ok(Event::KeySet { .. }))));
+        assert_matches!(events.try_next(), Some(Ok(Event::KeySet { .. })));
     }
     assert_eq!(node.set("k", "99").unwrap(), None, "it has this value");
     node.delete("k").unwrap();
@@ -218,7 +219,7 @@ async fn a_slow_reader_of_a_prefix_gets_the_last_of_each_key_and_misses_none() {
         };
         assert_eq!((&*key, &*value), (&*format!("k/{}", n % 1_000), &*n.to_string()));
     }
-    assert!(matches!(slow.try_next(), Some(KeyEvent::Deleted { key, .. }) if &*key == "k/0"));
+    assert_matches!(slow.try_next(), Some(KeyEvent::Deleted { key, .. }) if &*key == "k/0");
     assert_eq!(slow.try_next(), None);
     // Changes that are undone between two polls are not reported.
     node.set("k/new", "x").unwrap();

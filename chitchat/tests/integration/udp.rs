@@ -1,4 +1,5 @@
 //! Real sockets on the loopback interface, with ports chosen by the operating system.
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat::transport::OpenError;
@@ -106,13 +107,13 @@ async fn a_key_a_deletion_and_an_expiry_arrive_as_events() {
     })
     .await;
     let next = soon("the subscription tells", subscription.next()).await.unwrap();
-    assert!(matches!(next, KeyEvent::Set { key, .. } if &*key == "job/1"));
+    assert_matches!(next, KeyEvent::Set { key, .. } if &*key == "job/1");
     first.delete("job/1").unwrap();
     let next = soon("the deletion", subscription.next()).await.unwrap();
     assert_eq!(next, KeyEvent::Deleted { owner: owner.clone(), key: "job/1".into() });
     first.set_with_ttl("job/2", "lease", Duration::from_secs(4)).unwrap();
     let next = soon("the lease", subscription.next()).await.unwrap();
-    assert!(matches!(next, KeyEvent::Set { key, .. } if &*key == "job/2"));
+    assert_matches!(next, KeyEvent::Set { key, .. } if &*key == "job/2");
     let next = soon("its end", subscription.next()).await.unwrap();
     assert_eq!(next, KeyEvent::Deleted { owner, key: "job/2".into() });
     assert_eq!(value(&second.snapshot(), "a", "job/2"), None);
@@ -179,7 +180,7 @@ async fn an_initial_value_beyond_what_a_datagram_holds_fails_the_spawn() {
         .build()
         .unwrap();
     let error = chitchat::spawn(config, PlainUdpTransport::new()).await.unwrap_err();
-    assert!(matches!(error, SpawnError::Config(_)), "{error:?}");
+    assert_matches!(error, SpawnError::Config(_));
     assert!(error.to_string().contains("big"), "{error}");
 }
 
@@ -190,7 +191,7 @@ async fn spawns_twice_on_one_port() {
     let addr = node.local_addrs()[0];
     let config = on(&[&addr.to_string()], "m").build().unwrap();
     let error = chitchat::spawn(config.clone(), PlainUdpTransport::new()).await.unwrap_err();
-    assert!(matches!(error, SpawnError::Open(OpenError::Bind { .. })), "{error:?}");
+    assert_matches!(error, SpawnError::Open(OpenError::Bind { .. }));
     node.shutdown().await.unwrap();
     node.shutdown().await.unwrap();
     chitchat::spawn(config, PlainUdpTransport::new()).await.unwrap();
@@ -212,5 +213,5 @@ fn without_a_runtime_spawn_says_so() {
     let std::task::Poll::Ready(result) = spawning.as_mut().poll(&mut context) else {
         panic!("nothing to wait for");
     };
-    assert!(matches!(result, Err(SpawnError::NoRuntime)));
+    assert_matches!(result, Err(SpawnError::NoRuntime));
 }

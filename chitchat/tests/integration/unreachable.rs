@@ -1,5 +1,6 @@
 //! The report about live members that a node cannot reach.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat::ChitchatHandle;
@@ -46,7 +47,7 @@ async fn a_wrong_port_is_logged_once_and_shown_until_it_is_corrected() {
     sleep(15 * SECOND).await;
     let expected = "web-3.prod at 10.0.0.3:9000 (nobody listens there)";
     let lines = reports(&log);
-    assert!(matches!(lines[..], [(Level::WARN, _), (Level::WARN, _)]), "{lines:#?}");
+    assert_matches!(lines[..], [(Level::WARN, _), (Level::WARN, _)], "{lines:#?}");
     assert!(lines.iter().any(|(_, line)| line.contains(expected)), "{lines:#?}");
 
     sleep(100 * SECOND).await;
@@ -70,7 +71,7 @@ async fn a_member_that_is_never_dialled_because_it_has_the_same_address_is_repor
 
     sleep(15 * SECOND).await;
     assert!(warnings(&second).contains("web-3.prod at 10.0.0.9:443 (this node's own address)"));
-    assert!(matches!(reports(&log)[..], [(Level::WARN, _), (Level::WARN, _)]));
+    assert_matches!(reports(&log)[..], [(Level::WARN, _), (Level::WARN, _)]);
 }
 
 #[tokio::test(start_paused = true)]

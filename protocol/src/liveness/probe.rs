@@ -125,6 +125,8 @@ impl Probe {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const fn ms(millis: u64) -> Duration {
@@ -159,7 +161,7 @@ mod tests {
     fn a_recent_request_shortens_the_wait_for_the_probe_but_no_timeout() {
         let asked = Suspect { asked: Some(ms(400)), ..after(2_800) };
         let queued = Probe::Waiting.next(&asked);
-        assert!(matches!(queued, Probe::Queued { .. }), "{queued:?}");
+        assert_matches!(queued, Probe::Queued { .. });
         for probe in [queued, queued.sent(Duration::ZERO, &asked), queued.next(&asked)] {
             assert!(!probe.has_failed(&after(3_000)) && probe.has_failed(&after(3_001)));
         }
@@ -183,7 +185,7 @@ mod tests {
         let sent = Probe::Waiting.sent(Duration::ZERO, &after(2_800));
         let extended = |silence| Suspect { tolerated: ms(10_000), ..after(silence) };
         assert_eq!(sent.next(&extended(3_101)), Probe::Waiting);
-        assert!(matches!(Probe::Waiting.next(&extended(9_800)), Probe::Queued { .. }));
+        assert_matches!(Probe::Waiting.next(&extended(9_800)), Probe::Queued { .. });
     }
 
     #[test]

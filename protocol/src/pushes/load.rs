@@ -354,6 +354,8 @@ pub(super) fn cap_delay(delay: Duration, config: &Config) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const NO_LAG: Duration = Duration::ZERO;
@@ -386,7 +388,7 @@ mod tests {
         load.record_delta(10_000, 10_000);
         assert_eq!(mode(&load, &config, NO_LAG), fastest, "one batch");
         (0..300).for_each(|_| load.record_change());
-        assert!(matches!(mode(&load, &config, NO_LAG), Mode::Exchange(_)));
+        assert_matches!(mode(&load, &config, NO_LAG), Mode::Exchange(_));
         let late = Duration::from_millis(45);
         assert_eq!(mode(&load, &config, late), Mode::Rounds);
         let mut later = load.clone();
@@ -408,7 +410,7 @@ mod tests {
     fn many_starts_are_exchanged_and_do_not_hold_up_own_writes() {
         let mut load = Load::new(&config(), Timestamp::ZERO);
         (0..100).for_each(|_| load.record_start());
-        assert!(matches!(mode(&load, &config(), NO_LAG), Mode::Exchange(_)));
+        assert_matches!(mode(&load, &config(), NO_LAG), Mode::Exchange(_));
         assert_eq!(load.decide(&config(), Condition::default()).own_wait, None);
     }
 
@@ -489,7 +491,7 @@ mod tests {
         switches(&mut load, 300);
 
         assert!(load.keeps_up(&config(), lag));
-        assert!(matches!(mode(&load, &config(), lag), Mode::Push(_)));
+        assert_matches!(mode(&load, &config(), lag), Mode::Push(_));
     }
 
     #[test]

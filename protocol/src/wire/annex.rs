@@ -171,6 +171,8 @@ fn decode_byte_range(decoder: &mut Decoder<'_>) -> Result<Range<usize>, DecodeEr
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn read(bytes: &[u8]) -> Result<Annex, DecodeError> {
@@ -201,7 +203,7 @@ mod tests {
     #[test]
     fn unknown_kinds_empty_ranges_and_long_lists_are_rejected() {
         for bytes in [&[0][..], &[4], &[2, 5, 5], &[1, 1, 0, 1, 9, 0, 0], &[1, 1, 0, 17, 0]] {
-            assert!(matches!(read(bytes), Err(DecodeError::Malformed(_))), "{bytes:?}");
+            assert_matches!(read(bytes), Err(DecodeError::Malformed(_)), "{bytes:?}");
         }
     }
 }

@@ -423,6 +423,8 @@ fn decode_positions<T>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::log::MAX_VERSION;
 
@@ -449,7 +451,7 @@ mod tests {
             assert_eq!(result.err(), None);
         }
         for result in decode_in_each_field(MAX_VERSION + 1) {
-            assert!(matches!(result, Err(DecodeError::Malformed(_))), "{result:?}");
+            assert_matches!(result, Err(DecodeError::Malformed(_)));
         }
     }
 }

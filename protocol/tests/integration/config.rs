@@ -1,5 +1,6 @@
 //! Invalid configurations are rejected with a helpful error.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_protocol::{Config, ConfigError, LinkLimits, Node, Timestamp};
@@ -31,7 +32,7 @@ fn ids_must_be_there_and_not_too_long() {
 fn a_link_that_cannot_carry_the_protocol_is_rejected() {
     for link in [LinkLimits::new(500, 65_507), LinkLimits::new(1_400, 1_200)] {
         let error = rejected_over(link, |_| {});
-        assert!(matches!(error, ConfigError::LinkTooSmall { .. }), "{error}");
+        assert_matches!(error, ConfigError::LinkTooSmall { .. });
         assert!(error.to_string().contains("at least 1024"), "{error}");
     }
 }
@@ -80,7 +81,7 @@ fn addresses_that_name_no_host_are_not_advertised() {
     for addr in ["0.0.0.0:7280", "[::]:7280", "10.0.0.1:0", "224.0.0.1:7280"] {
         let addr = addr.parse().expect("an address");
         let error = rejected(|config| config.advertise_addrs = vec![addr]);
-        assert!(matches!(error, ConfigError::BadAdvertiseAddr { .. }), "{error}");
+        assert_matches!(error, ConfigError::BadAdvertiseAddr { .. });
     }
     let nine = (1..=9).map(|host| ([10, 0, 0, host], 7280).into()).collect();
     let error = rejected(|config| config.advertise_addrs = nine);
@@ -106,10 +107,7 @@ fn numbers_out_of_their_range_are_named() {
     ];
     for (name, change) in cases {
         let error = rejected(change);
-        assert!(
-            matches!(&error, ConfigError::OutOfRange { field, .. } if *field == name),
-            "{error}"
-        );
+        assert_matches!(&error, ConfigError::OutOfRange { field, .. } if *field == name);
     }
 }
 
@@ -127,7 +125,7 @@ fn initial_key_values_are_checked_like_writes() {
     let error = rejected(|config| {
         config.initial_key_values = vec![("big".into(), "x".repeat(70_000))];
     });
-    assert!(matches!(error, ConfigError::InitialKeyValue { .. }), "{error}");
+    assert_matches!(error, ConfigError::InitialKeyValue { .. });
     assert!(error.to_string().contains("limit"), "{error}");
     let error = rejected(|config| {
         config.limits.max_keys_per_node = 50;

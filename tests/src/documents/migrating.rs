@@ -1,6 +1,7 @@
 //! Uses the replacements that `compat/migrating-names.md` names, and checks the manifest line of
 //! `compat/migrating.md`.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -216,7 +217,7 @@ fn what_was_on_the_wire_can_be_read_and_written() {
     let message = Message::decode(&request, &DecodeLimits::default()).expect("a message");
     let Header { cluster_id_hash: hash, .. } = &message.header;
     assert_eq!(*hash, cluster_id_hash("c"));
-    assert!(matches!(&message.content, Content::Gossip(it) if it.wants > 0 && it.have.is_some()));
+    assert_matches!(&message.content, Content::Gossip(it) if it.wants > 0 && it.have.is_some());
     let packet = Packet::decode(&request, &DecodeLimits::default()).expect("a packet");
     assert_eq!(packet.encode(), request);
 
@@ -225,7 +226,5 @@ fn what_was_on_the_wire_can_be_read_and_written() {
     let frame = Frame::parse(&answer, &DecodeLimits::default()).expect("a frame");
     let answer = frame.message().expect("a message");
     // The log follows when the address is proved.
-    assert!(
-        matches!(answer.content, Content::Gossip(it) if it.is_reply && it.give.is_empty() && it.part.more)
-    );
+    assert_matches!(answer.content, Content::Gossip(it) if it.is_reply && it.give.is_empty() && it.part.more);
 }

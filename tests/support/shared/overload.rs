@@ -3,6 +3,7 @@
 //! Their unit tests include this file by path, because the support crate depends on no other crate
 //! of the workspace.
 
+use std::assert_matches;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ pub(crate) async fn is_turned_away_and_comes_back(
 
     let busy =
         Report::Unreachable { node_id: Some(node_id), addr, reason: UnreachableReason::Busy };
-    assert!(matches!(&report, Some(Inbound::Report(report)) if *report == busy), "{report:?}");
+    assert_matches!(&report, Some(Inbound::Report(report)) if *report == busy);
     assert_eq!(slow.stats().connections_opened, 0);
 
     client.send(&to, "later".into()).unwrap();

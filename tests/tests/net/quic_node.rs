@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stderr, reason = "a skipped test says so")]
 
+use std::assert_matches;
 use std::net::{Ipv6Addr, UdpSocket};
 use std::time::{Duration, SystemTime};
 
@@ -54,7 +55,7 @@ async fn a_value_of_a_mebibyte_replicates_over_quic_and_is_rejected_over_udp() {
     .await;
     // One byte more exceeds the protocol's limit.
     let rejected = writer.set("larger", "x".repeat((1 << 20) + 1)).unwrap_err();
-    assert!(matches!(rejected, Error::Rejected(WriteError::ValueTooLong { .. })), "{rejected:?}");
+    assert_matches!(rejected, Error::Rejected(WriteError::ValueTooLong { .. }));
 
     let over_udp = config("plain", &["127.0.0.1:0"], &[]);
     let over_udp = chitchat::spawn(over_udp, PlainUdpTransport::new()).await.unwrap();
@@ -99,7 +100,7 @@ async fn a_certificate_for_another_node_is_rejected_when_the_node_is_started() {
     let identity = ca.issue("somebody-else").unwrap().tls_config().unwrap();
     let config = config("node", &["127.0.0.1:0"], &[]);
     let error = chitchat::spawn(config, QuicTransport::new(identity)).await.unwrap_err();
-    assert!(matches!(error, SpawnError::Open(_)), "{error:?}");
+    assert_matches!(error, SpawnError::Open(_));
     let text = error.to_string();
     assert!(text.contains("chitchat://values/somebody-else"), "{text}");
     assert!(text.contains("chitchat://values/node"), "{text}");
@@ -153,7 +154,7 @@ async fn a_contact_with_another_secret_says_so_instead_of_advising_on_firewalls(
     let ours = start("ours", "kVx0b1Yl3m8o2xq7QeJ5uTzR9cWn4HsAaD6fGp0LiEw=").await;
     let theirs = start("theirs", "Zr4Nq8Tb2Kc6Vm0Xs9Hd3Jw7Fy1Lp5GaUe8Oi2Cn6Bk=").await;
     let error = ours.contact(theirs.local_addrs()[0]).await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable { .. }));
+    assert_matches!(error, Error::Unreachable { .. });
     let text = error.to_string();
     assert!(text.contains("wrong secret") && !text.contains("firewall"), "{text}");
 }

@@ -1,5 +1,6 @@
 //! CA files that contain more than roots: intermediate CAs, cross-signed CAs and nodes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
@@ -69,7 +70,7 @@ fn accepts(us: &NodeTls, peer: &NodeCertificate) -> bool {
         }
     }
     verdicts.dedup();
-    assert!(matches!(verdicts[..], ["accepted" | "revoked"]), "{verdicts:?}");
+    assert_matches!(verdicts[..], ["accepted" | "revoked"], "{verdicts:?}");
     verdicts == ["accepted"]
 }
 
@@ -89,7 +90,7 @@ fn accepted<const N: usize>(file: [&ClusterCa; N], lists: &[&RevocationList]) ->
 #[track_caller]
 fn assert_one_warning(config: &TlsConfig, expected: &str) {
     let warnings = config.warnings();
-    assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{warnings:?}");
+    assert_matches!(&warnings[..], [only] if only.contains(expected), "{warnings:?}");
 }
 
 #[test]
@@ -140,7 +141,7 @@ fn a_reload_applies_the_revocation_to_known_peers_and_relayed_credentials() {
     assert!(Handshake::between(&peer, &us).server.is_err());
     assert!(Handshake::between(&us, &peer).client.is_err());
     // The relaying node may not have the list yet, so this must not count as a forgery.
-    assert!(matches!(admit(), Err(NotaryError::Untrusted { .. })));
+    assert_matches!(admit(), Err(NotaryError::Untrusted { .. }));
     assert_eq!(us.current().trust_anchors().len(), 1);
     assert_one_warning(&config, "is revoked; remove it");
 
@@ -219,7 +220,7 @@ fn only_the_issuer_can_revoke_a_ca() {
 
     let forged = revocation(&namesake, &west);
     let material = material(&root.issue("us").unwrap(), &[&root, &west], &[&forged]);
-    assert!(matches!(TlsConfig::builder().der(material).build(), Err(TlsError::RevocationList(_))));
+    assert_matches!(TlsConfig::builder().der(material).build(), Err(TlsError::RevocationList(_)));
 }
 
 #[test]
@@ -268,7 +269,7 @@ fn an_expired_ca_in_the_ca_file_is_ignored() {
 
         let credential = peer.notary().unwrap().issue(b"claim").unwrap();
         let admitted = us.notary().unwrap().admit("peer", b"claim", &credential, Duration::ZERO);
-        assert!(matches!(admitted, Err(NotaryError::Untrusted { .. })));
+        assert_matches!(admitted, Err(NotaryError::Untrusted { .. }));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The configurations for an application's own traffic, over TCP, with each provider.
 
+use std::assert_matches;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -303,8 +304,8 @@ fn gossip_and_the_application_do_not_connect_to_each_other() {
     }
     let long = "a".repeat(256);
     for alpn in [&[][..], &[""], &[&long], &["h2", "chitchat/1"]] {
-        assert!(matches!(one.server_config(alpn), Err(TlsError::BadAlpn { .. })), "{alpn:?}");
-        assert!(matches!(one.client_config("two", alpn), Err(TlsError::BadAlpn { .. })));
+        assert_matches!(one.server_config(alpn), Err(TlsError::BadAlpn { .. }), "{alpn:?}");
+        assert_matches!(one.client_config("two", alpn), Err(TlsError::BadAlpn { .. }));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The development CA: reading and writing PEM files.
 
+use std::assert_matches;
 #[cfg(unix)]
 use std::fs;
 
@@ -85,23 +86,23 @@ fn odd_ids_and_times_are_no_problem() {
 #[test]
 fn what_makes_no_sense_is_rejected() {
     let ca = ca();
-    assert!(matches!(ClusterCa::generate(""), Err(CaError::BadId { which: "cluster", len: 0 })));
-    assert!(matches!(ca.issue(&"x".repeat(256)), Err(CaError::BadId { which: "node", len: 256 })));
+    assert_matches!(ClusterCa::generate(""), Err(CaError::BadId { which: "cluster", len: 0 }));
+    assert_matches!(ca.issue(&"x".repeat(256)), Err(CaError::BadId { which: "node", len: 256 }));
     let backwards = IssueOptions::new("n").validity(in_days(1), days_ago(1));
     assert_eq!(ca.issue_with(backwards).unwrap_err(), CaError::BadValidity);
     let backwards = RevocationListOptions::default().updates(in_days(1), days_ago(1));
-    assert!(matches!(ca.revoke_with(&[], backwards), Err(CaError::Crypto { .. })));
+    assert_matches!(ca.revoke_with(&[], backwards), Err(CaError::Crypto { .. }));
     let not_ascii = IssueOptions::new("n").sans(["chitchat://c/ü"]);
-    assert!(matches!(ca.issue_with(not_ascii), Err(CaError::Crypto { .. })));
+    assert_matches!(ca.issue_with(not_ascii), Err(CaError::Crypto { .. }));
     let bad = CaOptions::default().san_template("x");
-    assert!(matches!(ClusterCa::generate_with("c", bad), Err(CaError::Template(_))));
+    assert_matches!(ClusterCa::generate_with("c", bad), Err(CaError::Template(_)));
     let options = CaOptions::default;
     let garbage = ClusterCa::from_pem("c", "x", "y", options());
-    assert!(matches!(garbage, Err(CaError::Crypto { .. })));
+    assert_matches!(garbage, Err(CaError::Crypto { .. }));
     let missing = ClusterCa::read_pem_files("c", "/nonexistent", options());
-    assert!(matches!(missing, Err(CaError::File { .. })));
+    assert_matches!(missing, Err(CaError::File { .. }));
     let missing = TlsConfig::from_pem_files("/nonexistent", "/nonexistent", "/nonexistent");
-    assert!(matches!(missing, Err(TlsError::Read { .. })));
+    assert_matches!(missing, Err(TlsError::Read { .. }));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Node names from DNS names, and nodes with different templates.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
@@ -65,7 +66,7 @@ fn templates_and_ids_that_no_dns_name_can_match_are_rejected() {
     }
     let config = config(&ca(), DNS, &["DNS:A.c.example.org"]);
     for node_id in ["A", "a.c.example.org"] {
-        assert!(matches!(config.bind("c", node_id), Err(TlsError::NotALabel { .. })));
+        assert_matches!(config.bind("c", node_id), Err(TlsError::NotALabel { .. }));
     }
 }
 

@@ -1,5 +1,6 @@
 //! In-memory handshakes between real rustls connections.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use chitchat_tls::{CaOptions, ClusterCa, IssueOptions, NodeTls, PeerRole, TlsConfig, TlsMaterial};
@@ -24,7 +25,7 @@ fn alerts(us: &NodeTls, bad: &NodeTls) -> [AlertDescription; 2] {
     let dialled = Handshake::between(bad, us);
     let listened = Handshake::between(us, bad);
     for rejection in [&dialled.server, &listened.client] {
-        assert!(matches!(rejection, Err(Error::InvalidCertificate(_))), "{rejection:?}");
+        assert_matches!(rejection, Err(Error::InvalidCertificate(_)));
     }
     [alert(dialled.client), alert(listened.server)]
 }
@@ -91,11 +92,11 @@ fn the_rejected_side_learns_why() {
     // A node of another CA does not accept us either, and as a listener would detect that first.
     let dialled =
         Handshake::with(stranger.current().client_config(ALPN), us.current().server_config(ALPN));
-    assert!(matches!(
+    assert_matches!(
         dialled.client,
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer))
-    ));
-    assert!(matches!(dialled.server, Err(Error::AlertReceived(AlertDescription::UnknownCA))));
+    );
+    assert_matches!(dialled.server, Err(Error::AlertReceived(AlertDescription::UnknownCA)));
 
     // It trusts us, but we do not trust it.
     let foreign = crate::common::ca().issue("bad").unwrap();
@@ -163,11 +164,11 @@ fn a_dialler_without_certificate_is_rejected() {
     // Otherwise, its check of our name would fail first.
     client.dangerous().set_certificate_verifier(Arc::new(crate::common::AcceptAll));
     let handshake = Handshake::with(client, node(&ca, "us").current().server_config(ALPN));
-    assert!(matches!(handshake.server, Err(Error::NoCertificatesPresented)));
-    assert!(matches!(
+    assert_matches!(handshake.server, Err(Error::NoCertificatesPresented));
+    assert_matches!(
         handshake.client,
         Err(Error::AlertReceived(AlertDescription::CertificateRequired))
-    ));
+    );
 }
 
 #[test]
@@ -179,11 +180,8 @@ fn old_tls_is_rejected() {
         .with_client_auth_cert(peer.chain().to_vec(), peer.private_key())
         .unwrap();
     let handshake = Handshake::with(client, node(&ca, "us").current().server_config(ALPN));
-    assert!(matches!(handshake.server, Err(Error::PeerIncompatible(_))), "{:?}", handshake.server);
-    assert!(matches!(
-        handshake.client,
-        Err(Error::AlertReceived(AlertDescription::ProtocolVersion))
-    ));
+    assert_matches!(handshake.server, Err(Error::PeerIncompatible(_)), "{:?}", handshake.server);
+    assert_matches!(handshake.client, Err(Error::AlertReceived(AlertDescription::ProtocolVersion)));
 }
 
 #[test]
@@ -191,10 +189,10 @@ fn another_protocol_is_rejected() {
     let ca = ca();
     let (one, two) = (node(&ca, "one").current(), node(&ca, "two").current());
     let handshake = Handshake::with(one.client_config(b"other"), two.server_config(ALPN));
-    assert!(matches!(
+    assert_matches!(
         handshake.client,
         Err(Error::AlertReceived(AlertDescription::NoApplicationProtocol))
-    ));
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Accepted and rejected identities, and the messages about them.
 
+use std::assert_matches;
+
 use chitchat_tls::{
     CaOptions, ClusterCa, Credentials, IdentityError, IssueOptions, NodeCertificate, PeerRole,
     TlsConfig, TlsError, TlsMaterial, Usage, node_san,
@@ -263,7 +265,7 @@ fn binding_rejects_a_ca_that_we_do_not_trust_and_odd_ids() {
     assert!(error.to_string().contains("not issued by a CA that is trusted"), "{error}");
     let long = "x".repeat(256);
     for (cluster, node) in [("", "n"), ("c", ""), (&long[..], "n"), ("c", &long[..])] {
-        assert!(matches!(config.bind(cluster, node), Err(TlsError::BadId { .. })));
+        assert_matches!(config.bind(cluster, node), Err(TlsError::BadId { .. }));
     }
     assert!(config.bind_unchecked("c", "n").is_ok());
 }
@@ -277,18 +279,18 @@ fn material_that_does_not_fit_together_is_rejected() {
     let mismatch = load(anchors(), one.chain().to_vec(), other.private_key());
     assert_eq!(mismatch.unwrap_err(), TlsError::KeyMismatch);
     let none = load(vec![], one.chain().to_vec(), one.private_key()).unwrap_err();
-    assert!(matches!(none, TlsError::Missing { .. }));
+    assert_matches!(none, TlsError::Missing { .. });
     let none = load(anchors(), vec![], one.private_key()).unwrap_err();
-    assert!(matches!(none, TlsError::Missing { .. }));
+    assert_matches!(none, TlsError::Missing { .. });
     let garbage: CertificateDer<'_> = b"x".to_vec().into();
     let bad = load(vec![garbage.clone()], one.chain().to_vec(), one.private_key()).unwrap_err();
-    assert!(matches!(bad, TlsError::BadCertificate { .. }));
+    assert_matches!(bad, TlsError::BadCertificate { .. });
     let bad = load(anchors(), vec![garbage], one.private_key()).unwrap_err();
-    assert!(matches!(bad, TlsError::BadCertificate { .. }));
+    assert_matches!(bad, TlsError::BadCertificate { .. });
     let bad = TlsConfig::builder().build().unwrap_err();
-    assert!(matches!(bad, TlsError::Missing { .. }));
+    assert_matches!(bad, TlsError::Missing { .. });
     let bad = one.tls_config_builder().san_template("x").build().unwrap_err();
-    assert!(matches!(bad, TlsError::Template(_)));
+    assert_matches!(bad, TlsError::Template(_));
     let bad = one.tls_config_builder().crl_required(true).build().unwrap_err();
     assert_eq!(bad, TlsError::NoRevocationList);
     let shown = format!("{:?} {:?}", one.material(), TlsMaterial::clone(&one.material()));

@@ -4,6 +4,7 @@
 //! a *claim* that names its incarnation. `Forged` bans the peer that relayed a credential, so a
 //! credential that another honest node might accept must only be `Untrusted`.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,7 +122,7 @@ fn an_unsupported_signature_scheme_is_not_a_forgery() {
     credential.scheme = SignatureScheme::ED448;
 
     let verdict = credential.present(&ca);
-    assert!(matches!(verdict, Err(NotaryError::Untrusted { .. })), "{verdict:?}");
+    assert_matches!(verdict, Err(NotaryError::Untrusted { .. }));
 }
 
 #[test]
@@ -135,7 +136,7 @@ fn at_most_ten_certificates_are_decoded() {
         notary(&ca, "us").admit("peer", CLAIM, &bytes, Duration::ZERO)
     };
 
-    assert!(matches!(verdict_for(10), Err(NotaryError::Untrusted { .. })));
+    assert_matches!(verdict_for(10), Err(NotaryError::Untrusted { .. }));
     assert_eq!(verdict_for(11), Err(NotaryError::Forged));
 }
 
@@ -171,5 +172,5 @@ fn a_bad_signature_is_not_a_forgery_if_the_certificate_has_an_ambiguous_key() {
     };
 
     assert_eq!(verdict_for(KEY), Err(NotaryError::Forged));
-    assert!(matches!(verdict_for(AMBIGUOUS_KEY), Err(NotaryError::Untrusted { .. })));
+    assert_matches!(verdict_for(AMBIGUOUS_KEY), Err(NotaryError::Untrusted { .. }));
 }

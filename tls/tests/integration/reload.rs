@@ -1,5 +1,6 @@
 //! Replacing credentials while they are in use.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -206,7 +207,7 @@ fn der_is_updated_and_files_are_reloaded_and_not_the_other_way_round() {
     config.update(ca.issue("us").unwrap().material()).unwrap();
     assert_eq!(epochs(&node), (1, 1));
     let wrong = ca.issue("other").unwrap().material();
-    assert!(matches!(config.update(wrong), Err(TlsError::OwnCertificate { .. })));
+    assert_matches!(config.update(wrong), Err(TlsError::OwnCertificate { .. }));
     assert_eq!(epochs(&node), (1, 1));
     // A reload of files keeps the lists that were set last.
     let disk = OnDisk::new();
@@ -323,7 +324,7 @@ async fn credentials_replaced_before_the_node_starts_are_still_reported() {
     let node = config.bind("c", "us").unwrap();
     config.update(ca.issue("us").unwrap().material()).unwrap();
     let mut running = Running::start(&node);
-    assert!(matches!(running.next().await, CredentialsEvent::Reloaded { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::Reloaded { .. });
     assert!(running.is_quiet().await);
 }
 
@@ -343,7 +344,7 @@ async fn a_swapped_link_is_noticed() {
     assert!(running.is_quiet().await);
     std::os::unix::fs::symlink("two", folder.join("new")).unwrap();
     fs::rename(folder.join("new"), folder.join("data")).unwrap();
-    assert!(matches!(running.next().await, CredentialsEvent::Reloaded { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::Reloaded { .. });
     assert_eq!(epochs(&node), (1, 1));
 }
 
@@ -369,7 +370,7 @@ async fn files_are_replaced_one_by_one_in_any_order_without_a_warning() {
             tokio::time::sleep(Duration::from_secs(8)).await;
         }
         let event = running.next().await;
-        assert!(matches!(event, CredentialsEvent::Reloaded { .. }), "{order:?}: {event:?}");
+        assert_matches!(event, CredentialsEvent::Reloaded { .. }, "{order:?}: {event:?}");
         assert_eq!(node.current().chain(), new.chain());
         assert!(running.is_quiet().await);
     }
@@ -416,7 +417,7 @@ async fn a_half_done_replacement_is_reported_once_and_then_taken() {
     let CredentialsEvent::ReloadFailed { reason } = running.next().await else { panic!() };
     assert!(reason.contains("key.pem"), "{reason}");
     fs::write(&disk.files.key, new.key_pem()).unwrap();
-    assert!(matches!(running.next().await, CredentialsEvent::Reloaded { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::Reloaded { .. });
     assert_eq!(node.current().chain(), new.chain());
 }
 
@@ -436,7 +437,7 @@ async fn a_file_that_is_being_written_is_waited_for() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(epochs(&node), (0, 0), "seen once");
     bundle(&[&disk.ca, &one, &two]);
-    assert!(matches!(running.next().await, CredentialsEvent::Reloaded { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::Reloaded { .. });
     assert_eq!(epochs(&node), (1, 0));
     let peer = two.issue("peer").unwrap();
     assert!(node.current().authorize(peer.chain(), PeerRole::Dialler, now(), None).is_ok());
@@ -450,11 +451,11 @@ async fn a_change_that_is_taken_back_is_none() {
     let mut running = Running::start(&node);
     let before = fs::read(&disk.files.ca).unwrap();
     fs::write(&disk.files.ca, "").unwrap();
-    assert!(matches!(running.next().await, CredentialsEvent::ReloadFailed { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::ReloadFailed { .. });
     fs::write(&disk.files.ca, before).unwrap();
     assert!(running.is_quiet().await);
     fs::write(&disk.files.ca, "").unwrap();
-    assert!(matches!(running.next().await, CredentialsEvent::ReloadFailed { .. }), "again");
+    assert_matches!(running.next().await, CredentialsEvent::ReloadFailed { .. }, "again");
     assert_eq!(epochs(&node), (0, 0));
 }
 
@@ -468,7 +469,7 @@ async fn files_are_left_alone_if_so_wished_and_calls_are_reported() {
     disk.issue(IssueOptions::new("us"));
     assert!(running.is_quiet().await);
     config.reload().unwrap();
-    assert!(matches!(running.next().await, CredentialsEvent::Reloaded { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::Reloaded { .. });
     assert!(running.is_quiet().await);
 }
 
@@ -493,7 +494,7 @@ async fn what_grows_old_is_told() {
     let fresh = ca.revoke(&[]).unwrap();
     let renewed = ca.issue("us").unwrap().material().with_crls(vec![fresh.der().clone()]);
     config.update(renewed).unwrap();
-    assert!(matches!(running.next().await, CredentialsEvent::Reloaded { .. }));
+    assert_matches!(running.next().await, CredentialsEvent::Reloaded { .. });
     assert!(running.is_quiet().await);
 }
 
@@ -502,7 +503,7 @@ async fn the_time_of_the_warning_can_be_set() {
     let ca = ca();
     let builder = ca.issue("us").unwrap().tls_config_builder().warn_before_expiry(DAY * 400);
     let node = builder.build().unwrap().bind("c", "us").unwrap();
-    assert!(matches!(Running::start(&node).next().await, CredentialsEvent::Expiring { .. }));
+    assert_matches!(Running::start(&node).next().await, CredentialsEvent::Expiring { .. });
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Revocation lists: which one counts, and its effect.
 
+use std::assert_matches;
+
 use chitchat_tls::{
     CaOptions, ClusterCa, NodeCertificate, NodeTls, PeerRole, RevocationList, RevocationListError,
     RevocationListOptions, TlsConfig, TlsError, TlsMaterial,
@@ -179,13 +181,11 @@ fn a_list_that_its_ca_did_not_sign_is_rejected() {
     let own = real.issue("us").unwrap();
     let load = |der: Vec<u8>| own.tls_config_builder().crls([der.into()]).build().unwrap_err();
     let error = load(forger.revoke(&[]).unwrap().der().to_vec());
-    assert!(matches!(
-        error,
-        TlsError::RevocationList(RevocationListError::NotSigned { issuer }) if &*issuer == "CN=CA"
-    ));
+    assert_matches!(error,
+        TlsError::RevocationList(RevocationListError::NotSigned { issuer }) if &*issuer == "CN=CA");
     for garbage in [vec![], b"garbage".to_vec(), real.certificate().to_vec()] {
         let error = load(garbage);
-        assert!(matches!(error, TlsError::RevocationList(RevocationListError::Unusable { .. })));
+        assert_matches!(error, TlsError::RevocationList(RevocationListError::Unusable { .. }));
     }
 }
 
@@ -255,7 +255,7 @@ fn a_trusted_ca_without_a_required_list_causes_a_warning() {
         let of_new_ca = crate::common::node(&new, "peer").current();
         let expected = format!("CN={new_name} ({}) has none", of_new_ca.issuer().unwrap());
         let found = warnings(&[&old_list], true);
-        assert!(matches!(&found[..], [only] if only.contains(&expected)), "{found:?}");
+        assert_matches!(&found[..], [only] if only.contains(&expected), "{found:?}");
         assert_eq!(warnings(&[&old_list], false), [""; 0]);
         assert_eq!(warnings(&[&old_list, &new_list], true), [""; 0]);
     }
@@ -274,7 +274,7 @@ fn an_outdated_list_causes_a_warning_until_it_is_superseded() {
         let builder = TlsConfig::builder().der(material(&own, &[&root], &[&outdated]));
         let config = builder.build().unwrap();
         let found = config.warnings();
-        assert!(matches!(&found[..], [only] if only.contains("is outdated")), "{found:?}");
+        assert_matches!(&found[..], [only] if only.contains("is outdated"), "{found:?}");
 
         config.update(material(&own, &[&root], &[&outdated, &current])).unwrap();
         assert_eq!(config.warnings(), [""; 0]);

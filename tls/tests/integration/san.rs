@@ -1,5 +1,7 @@
 //! Names in URIs, and their templates.
 
+use std::assert_matches;
+
 use chitchat_tls::{SanError, SanTemplate, TemplateError, node_san};
 use proptest::prelude::*;
 
@@ -101,17 +103,17 @@ fn each_kind_of_malformed_name_has_its_own_error() {
 fn templates_that_cannot_work_are_rejected() {
     let error = |text: &str| text.parse::<SanTemplate>().unwrap_err();
     for text in ["", "x", "chitchat:{cluster_id}", "{node_id}://c", "a b://{node_id}"] {
-        assert!(matches!(error(text), TemplateError::NotAUri { .. }), "{text}");
+        assert_matches!(error(text), TemplateError::NotAUri { .. }, "{text}");
     }
     for text in ["chitchat://c", "chitchat://{cluster_id}", "spiffe://td/x/y"] {
-        assert!(matches!(error(text), TemplateError::NoNodeId { .. }), "{text}");
+        assert_matches!(error(text), TemplateError::NoNodeId { .. }, "{text}");
     }
     for text in ["a://{node_id}/{node_id}", "a://{cluster_id}/{cluster_id}/{node_id}"] {
-        assert!(matches!(error(text), TemplateError::Repeated { .. }), "{text}");
+        assert_matches!(error(text), TemplateError::Repeated { .. }, "{text}");
     }
     for text in ["a://c/n-{node_id}", "a://c/{node}", "a://c/{node_id", "a://{node_id}{cluster_id}"]
     {
-        assert!(matches!(error(text), TemplateError::BadPlace { .. }), "{text}");
+        assert_matches!(error(text), TemplateError::BadPlace { .. }, "{text}");
     }
     for (text, why) in [
         ("a:///{node_id}", SanError::EmptyPart),
@@ -123,10 +125,7 @@ fn templates_that_cannot_work_are_rejected() {
         ("a://c/x y/{node_id}", SanError::NotEncoded),
         ("a://c/%/{node_id}", SanError::BadPercent),
     ] {
-        assert!(
-            matches!(error(text), TemplateError::BadPart { error, .. } if error == why),
-            "{text}"
-        );
+        assert_matches!(error(text), TemplateError::BadPart { error, .. } if error == why, "{text}");
     }
     let text = error("a://c/n-{node_id}").to_string();
     assert!(text.contains("{node_id}") && text.contains("n-{node_id}"), "{text}");

@@ -1,5 +1,6 @@
 //! Certificates from a shared secret.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -104,11 +105,11 @@ fn passwords_are_rejected_with_the_reason_and_are_not_repeated() {
         assert!(error.starts_with("secret 2 ") && error.contains("offline"), "{error}");
         assert!(!error.contains(password));
     }
-    assert!(matches!(TlsConfig::from_secret(" \n"), Err(TlsError::Missing { .. })));
-    assert!(matches!(
+    assert_matches!(TlsConfig::from_secret(" \n"), Err(TlsError::Missing { .. }));
+    assert_matches!(
         TlsConfig::from_secret([HEX; 9].join("\n")),
         Err(TlsError::TooManySecrets { .. })
-    ));
+    );
 }
 
 #[test]
@@ -131,13 +132,13 @@ async fn a_secret_file_is_reloaded_and_its_first_line_issues() {
     tokio::spawn(async move { watched.run(|event| sender.send(event).unwrap()).await });
     for (lines, leaf_epoch) in [(vec![HEX, &new], 0), (vec![&new, HEX], 1), (vec![&new], 1)] {
         fs::write(&file, lines.join("\n")).unwrap();
-        assert!(matches!(next_event(&mut events).await, CredentialsEvent::Reloaded { .. }));
+        assert_matches!(next_event(&mut events).await, CredentialsEvent::Reloaded { .. });
         assert_eq!(us.current().leaf_epoch(), leaf_epoch);
         assert_eq!(verdict(&us, &old_peer).is_ok(), lines.contains(&HEX));
         assert_eq!(verdict(&new_peer, &us).is_ok(), lines[0] == new);
     }
     fs::write(&file, "").unwrap();
-    assert!(matches!(next_event(&mut events).await, CredentialsEvent::ReloadFailed { .. }));
+    assert_matches!(next_event(&mut events).await, CredentialsEvent::ReloadFailed { .. });
     assert_eq!(verdict(&us, &new_peer), Ok(()));
 }
 
@@ -154,7 +155,7 @@ fn beside_a_ca_a_secret_keeps_its_template_and_needs_no_list() {
     assert!(config.warnings()[0].contains("even a revoked one"));
 
     let laxer = config.reconfigure(builder.clone().crl_required(false));
-    assert!(matches!(laxer, Err(TlsError::FixedSetting { .. })));
+    assert_matches!(laxer, Err(TlsError::FixedSetting { .. }));
     assert_eq!(verdict(&us, &holder), Ok(()));
     config.reconfigure(builder).unwrap();
     assert_eq!(verdict(&us, &holder), Err("wrong_secret"));

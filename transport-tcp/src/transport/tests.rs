@@ -5,6 +5,7 @@ mod priority;
 #[cfg(target_os = "linux")]
 mod sigpipe;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -265,10 +266,7 @@ async fn a_peer_that_was_restarted_is_found_again_and_what_waited_for_it_arrives
     b.message().await;
     drop(b);
     let report = a.report().await;
-    assert!(
-        matches!(report, Report::Unreachable { reason: UnreachableReason::ConnectionLost, .. }),
-        "{report:?}"
-    );
+    assert_matches!(report, Report::Unreachable { reason: UnreachableReason::ConnectionLost, .. });
     until("the port is free", || std::net::TcpListener::bind(addr).is_ok()).await;
     let mut b = End::open_with(ConnectionConfig::default(), "b", addr).await;
     a.send(&to_b, b"after");
@@ -309,7 +307,7 @@ async fn a_peer_that_answers_nothing_is_given_up_after_it_was_asked() {
     until("it is closed", || a.connections() == 0).await;
     a.send(&to, b"again");
     let mut again = Puppet::accept(&listener, "mute").await;
-    assert!(matches!(again.frame().await, Some(Received::Message(_))));
+    assert_matches!(again.frame().await, Some(Received::Message(_)));
     again.say(b"yes").await;
     assert_eq!(a.message().await.bytes, "yes");
 }

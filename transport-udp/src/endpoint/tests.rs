@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -333,7 +334,7 @@ async fn what_is_queued_is_sent_before_closing() {
     timeout(GUARD, sender.close()).await.unwrap();
     for _ in 0..10 {
         let inbound = timeout(GUARD, peer.1.recv()).await.unwrap();
-        assert!(matches!(inbound, Some(Inbound::Message(message)) if message.bytes == "bye"));
+        assert_matches!(inbound, Some(Inbound::Message(message)) if message.bytes == "bye");
     }
     assert_eq!(sender.stats().dropped_sending, 0);
 }
@@ -347,7 +348,7 @@ async fn a_family_that_the_host_does_not_know_is_counted_and_the_other_one_used(
     let addrs = [nowhere, peer.0.local_addrs()[0]];
     sender.send(&Destination::node("peer", addrs), Bytes::from_static(b"x")).unwrap();
     let inbound = timeout(GUARD, peer.1.recv()).await.unwrap();
-    assert!(matches!(inbound, Some(Inbound::Message(_))), "the same message, by another address");
+    assert_matches!(inbound, Some(Inbound::Message(_)), "the same message, by another address");
     assert_eq!(sender.stats().failures.get("EAFNOSUPPORT"), Some(&1));
     let blocked = sender.send(&Destination::addr(nowhere), Bytes::new());
     assert_eq!(blocked, Err(chitchat_transport::SendError::NoUsableAddress));

@@ -1,5 +1,6 @@
 //! Several addresses, both families, and unreachable addresses.
 
+use std::assert_matches;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -198,9 +199,9 @@ async fn messages_of_a_peer_with_a_higher_limit_are_accepted() {
 async fn opening_fails_with_a_typed_error_and_leaves_nothing_open() {
     let open =
         |listen: Vec<SocketAddr>| PlainUdpTransport::new().open(OpenOptions::new("c", "n", listen));
-    assert!(matches!(open(vec![]).await, Err(OpenError::NoListenAddress)));
+    assert_matches!(open(vec![]).await, Err(OpenError::NoListenAddress));
     let many = open(vec![addr("127.0.0.1:0"); 9]).await;
-    assert!(matches!(many, Err(OpenError::TooManyListenAddresses { count: 9, limit: 8 })));
+    assert_matches!(many, Err(OpenError::TooManyListenAddresses { count: 9, limit: 8 }));
 
     let (taken, _receiver) = open(vec![addr("127.0.0.1:0")]).await.unwrap();
     let taken_addr = taken.local_addrs()[0];

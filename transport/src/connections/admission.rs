@@ -220,6 +220,8 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::time::{advance, timeout};
 
     use super::*;
@@ -249,9 +251,9 @@ mod tests {
         let admission = admission();
         let unproven = ["192.0.2.1:1", "192.0.2.1:2", "192.0.2.2:1"];
         let mut places = Vec::from(unproven.map(|host| accept(&admission, host, false)));
-        assert!(matches!(admission.judge(addr("192.0.2.3:1"), false), Verdict::Retry));
+        assert_matches!(admission.judge(addr("192.0.2.3:1"), false), Verdict::Retry);
         places.extend(["192.0.2.3:1", "192.0.2.3:2"].map(|host| accept(&admission, host, true)));
-        assert!(matches!(admission.judge(addr("192.0.2.4:1"), true), Verdict::Ignore));
+        assert_matches!(admission.judge(addr("192.0.2.4:1"), true), Verdict::Ignore);
         places.clear();
         accept(&admission, "192.0.2.3:1", false);
         assert!(lock(&admission.places).taken.is_empty());
@@ -262,8 +264,8 @@ mod tests {
         let admission = admission();
         let _first = accept(&admission, "[2001:db8::1]:1", false);
         let _second = accept(&admission, "[2001:db8::2]:1", false);
-        assert!(matches!(admission.judge(addr("[2001:db8::3]:1"), false), Verdict::Retry));
-        assert!(matches!(admission.judge(addr("[2001:db8::3]:1"), true), Verdict::Ignore));
+        assert_matches!(admission.judge(addr("[2001:db8::3]:1"), false), Verdict::Retry);
+        assert_matches!(admission.judge(addr("[2001:db8::3]:1"), true), Verdict::Ignore);
         accept(&admission, "[2001:db8:1::3]:1", false);
     }
 
@@ -275,12 +277,12 @@ mod tests {
             stalled.push(accept(&admission, &format!("192.0.2.{host}:1"), true));
             advance(Duration::from_millis(100)).await;
         }
-        assert!(matches!(admission.judge(addr("198.51.100.1:1"), true), Verdict::Ignore));
+        assert_matches!(admission.judge(addr("198.51.100.1:1"), true), Verdict::Ignore);
         advance(EVICTABLE_AFTER / 2).await;
         let mut newcomer = accept(&admission, "198.51.100.1:1", true);
         assert!(is_lost(&mut stalled[0]).await && !is_lost(&mut stalled[1]).await);
         // A client that has not proved its address replaces no other.
-        assert!(matches!(admission.judge(addr("198.51.100.2:1"), false), Verdict::Retry));
+        assert_matches!(admission.judge(addr("198.51.100.2:1"), false), Verdict::Retry);
         advance(EVICTABLE_AFTER).await;
         let next = |host| accept(&admission, &format!("198.51.100.{host}:1"), true);
         let _next: Vec<Place> = (2..=5).map(next).collect();
@@ -306,11 +308,11 @@ mod tests {
         let mut neighbours = neighbours.map(|addr| accept(&admission, addr, true));
         let mut node = accept(&admission, "[2001:db8::1]:2", true);
         let mut flood = ["192.0.2.1:1", "192.0.2.2:1"].map(|addr| accept(&admission, addr, true));
-        assert!(matches!(admission.judge(addr("192.0.2.3:1"), true), Verdict::Ignore));
+        assert_matches!(admission.judge(addr("192.0.2.3:1"), true), Verdict::Ignore);
         let _again = accept(&admission, "[2001:db8::1]:3", true);
         assert!(is_lost(&mut neighbours[0]).await && !is_lost(&mut flood[0]).await);
         // It has as many places as a network.
-        assert!(matches!(admission.judge(addr("[2001:db8::1]:4"), true), Verdict::Ignore));
+        assert_matches!(admission.judge(addr("[2001:db8::1]:4"), true), Verdict::Ignore);
         assert!(!is_lost(&mut node).await);
     }
 

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -203,7 +204,7 @@ async fn an_address_can_be_bound_once_at_a_time() {
     let (a, _a_in) = node(&network).await;
     let options = OpenOptions::new("c", "n", a.local_addrs());
     let second = network.transport().open(options.clone()).await;
-    assert!(matches!(second, Err(OpenError::Bind { .. })));
+    assert_matches!(second, Err(OpenError::Bind { .. }));
     a.close().await;
     assert_eq!(a.send(&to(&a), number(1)), Err(SendError::Closed));
     network.transport().open(options).await.unwrap();

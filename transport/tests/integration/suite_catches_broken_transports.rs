@@ -1,6 +1,7 @@
 //! The suite must detect broken transports. Each one here has one fault, which the corresponding
 //! check must find and explain.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -180,7 +181,7 @@ fn a_check_that_does_not_apply_is_skipped_with_a_reason() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let plain = Plain(Arc::new(MemoryNetwork::new(1)));
     let outcome = runtime.block_on(checks::survives_garbage(&plain)).unwrap();
-    assert!(matches!(outcome, Outcome::Skipped(reason) if reason.contains("no way to inject")));
+    assert_matches!(outcome, Outcome::Skipped(reason) if reason.contains("no way to inject"));
     let outcome = runtime.block_on(checks::reports_an_unreachable_peer(&plain)).unwrap();
-    assert!(matches!(outcome, Outcome::Skipped(_)));
+    assert_matches!(outcome, Outcome::Skipped(_));
 }

@@ -1,5 +1,6 @@
 //! The stream of changes.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,7 +120,7 @@ async fn a_watcher_gets_the_present_state_and_then_every_change() {
         Some(WatchEvent::Removed { node_id: "b".into(), forgotten_by: None })
     );
     let event = client.next().await;
-    assert!(matches!(&event, Some(WatchEvent::Joined(b)) if b.keys["role"] == "y"), "{event:?}");
+    assert_matches!(&event, Some(WatchEvent::Joined(b)) if b.keys["role"] == "y");
     a.shutdown().await.expect("it stops");
     assert_eq!(client.next().await, None);
 }
@@ -153,7 +154,7 @@ async fn a_shown_value_is_sent_whole_however_large_it_is() {
     let node: Node = get(&app, "/v1/nodes/b").await;
     assert_eq!(Vec::from_iter(node.keys.values()), [&large, ""]);
     let snapshot = Client::new(&app, "").await.snapshot().await;
-    assert!(matches!(&snapshot[2], WatchEvent::Node(b) if b.keys == node.keys));
+    assert_matches!(&snapshot[2], WatchEvent::Node(b) if b.keys == node.keys);
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,8 +219,9 @@ async fn only_batches_with_visible_changes_are_marked() {
         a.set(key, "1").expect("it is set");
     }
     let batch = client.until(|event| *event == WatchEvent::BatchEnd).await;
-    assert!(
-        matches!(batch[..], [WatchEvent::KeySet { .. }, WatchEvent::KeySet { .. }, _]),
+    assert_matches!(
+        batch[..],
+        [WatchEvent::KeySet { .. }, WatchEvent::KeySet { .. }, _],
         "{batch:?}"
     );
 }

@@ -102,6 +102,8 @@ fn is_loopback(addr: &SocketAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Returns the warnings for the sockets, `advertise` and seeds of a node on host 10.0.0.2.
@@ -121,7 +123,7 @@ mod tests {
             (["0.0.0.0:7280", "10.0.0.1:7280", "10.0.0.1:7280"], "contacts no seed"),
         ] {
             let found = warnings(settings, false);
-            assert!(matches!(&found[..], [only] if only.contains(expected)), "{found:?}");
+            assert_matches!(&found[..], [only] if only.contains(expected), "{found:?}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Broadcasts stay out of the application's keys.
 
+use std::assert_matches;
+
 use chitchat::{Event, KeyEvent};
 
 use super::*;
@@ -19,7 +21,7 @@ async fn listings_events_and_subscriptions_show_broadcasts_only_under_their_pref
     assert_eq!((snapshot.num_key_values(), snapshot.size_bytes()), (1, 6));
     assert_eq!(["", "chitchat:", PREFIX].map(|it| state.iter_prefix(it).count()), [1, 0, 1]);
     let events = Vec::from_iter(std::iter::from_fn(|| events.try_next()));
-    assert!(matches!(&events[..], [Ok(Event::KeySet { key, .. })] if &**key == "role"));
+    assert_matches!(&events[..], [Ok(Event::KeySet { key, .. })] if &**key == "role");
     let keys = subscriptions.each_mut().map(|subscription| {
         let keys = std::iter::from_fn(|| match subscription.try_next()? {
             KeyEvent::Set { key, .. } => Some(key.to_string()),

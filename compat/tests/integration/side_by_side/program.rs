@@ -1,5 +1,6 @@
 //! What a program for 0.13 does, and what it sees. `api` is either crate.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -338,5 +339,5 @@ async fn a_test_of_a_socket_can_send_bad_cluster_as_a_sample() {
     sender.send(receiver.local_addr().unwrap(), sample()).await.unwrap();
     let received = receiver.recv().await.unwrap().envelope;
     assert_eq!(received, sample());
-    assert!(matches!(received.message, api::ChitchatMessage::BadCluster));
+    assert_matches!(received.message, api::ChitchatMessage::BadCluster);
 }

@@ -1,5 +1,6 @@
 //! Identities, and the life of a connection.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -104,7 +105,7 @@ async fn another_node_at_the_address_gets_no_message() {
     let (mut alice, carol) = (Peer::of(&ca, "alice").await, Peer::of(&ca, "carol").await);
     alice.greet("bob", &carol);
     let report = alice.report().await;
-    assert!(matches!(report, Report::AnotherNode { presented: Some(_), .. }), "{report:?}");
+    assert_matches!(report, Report::AnotherNode { presented: Some(_), .. });
     assert_eq!(carol.sender.stats().messages_received, 0);
 }
 
@@ -121,7 +122,7 @@ async fn a_client_with_another_ca_is_rejected_and_learns_why() {
     stranger.greet("bob", &bob);
     let report = stranger.report().await;
     assert!(format!("{report:?}").contains("TLS alert"), "{report:?}");
-    assert!(matches!(bob.report().await, Report::IdentityRejected { .. }));
+    assert_matches!(bob.report().await, Report::IdentityRejected { .. });
 }
 
 #[tokio::test]
@@ -131,7 +132,7 @@ async fn a_node_of_another_cluster_is_rejected_despite_the_same_ca() {
     let certificate = ca.issue_with(IssueOptions::new("bob").cluster_id("other")).unwrap();
     let bob = Peer::open("other", "bob", certificate.tls_config().unwrap()).await;
     alice.greet("bob", &bob);
-    assert!(matches!(alice.report().await, Report::IdentityRejected { .. }));
+    assert_matches!(alice.report().await, Report::IdentityRejected { .. });
     assert_eq!(bob.sender.stats().messages_received, 0);
 }
 
@@ -192,7 +193,7 @@ async fn the_wrapper_counts_what_is_no_gossip() {
     for bytes in [encode_unsupported(1, 2), b"something else".to_vec()] {
         one.send(&Destination::node("other", other.local_addrs()), bytes.clone().into()).unwrap();
         let inbound = soon("a message", inbox.recv()).await;
-        assert!(matches!(inbound, Some(Inbound::Message(it)) if it.bytes == bytes));
+        assert_matches!(inbound, Some(Inbound::Message(it)) if it.bytes == bytes);
     }
     let counts = tally.counts();
     assert_eq!(counts.sent, [("not a message", 1), ("unsupported", 1)].into());

@@ -1,5 +1,6 @@
 //! Many writes at once give what single writes give, whatever is written while they are prepared.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -102,7 +103,7 @@ fn a_draft_is_rejected_if_other_writes_have_taken_its_room() {
     draft.prepare().unwrap();
     own.set("other", "", None, NOW).unwrap();
     assert_eq!(own.commit(&mut draft, NOW), Ok(None));
-    assert!(matches!(draft.prepare(), Err(WriteError::TooManyKeys { limit: 2_000, .. })));
+    assert_matches!(draft.prepare(), Err(WriteError::TooManyKeys { limit: 2_000, .. }));
     assert_eq!(own.state().len(), 1);
 }
 

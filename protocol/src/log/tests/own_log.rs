@@ -1,5 +1,6 @@
 //! A node's own log: new versions, deletion of tombstones, and rejected writes.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -375,7 +376,7 @@ fn replacing_a_prefix_is_all_or_nothing() {
     let outside = rejected(&[entry("p/b", "1"), entry("q", "1")]);
     assert_eq!(outside, WriteError::OutsidePrefix { key: "q".into() });
     let long = rejected(&[entry("p/b", "1"), entry("p/c", "12345678901")]);
-    assert!(matches!(long, WriteError::ValueTooLong { .. }));
+    assert_matches!(long, WriteError::ValueTooLong { .. });
     let many = rejected(&[entry("p/b", "1"), entry("p/c", "1"), entry("p/d", "1")]);
     assert_eq!(many, WriteError::TooManyKeys { limit: 4, cause: full_with(0) });
     let reserved = own.write_all(Writes::Prefix("\0", &[]), at(1));

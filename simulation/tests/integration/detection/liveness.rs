@@ -1,5 +1,6 @@
 //! Failure detection with stale heartbeats, pauses, disconnected nodes and message loss.
 
+use std::assert_matches;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -209,11 +210,8 @@ fn a_heartbeat_grows_by_one_in_each_round_and_never_otherwise() {
             Some(before) if heartbeat == before => {}
             Some(before) => {
                 assert_eq!(heartbeat, before + 1, "at {}", captured.at);
-                assert!(
-                    matches!(&message.content, Content::Gossip(it) if it.wants > 0),
-                    "at {}",
-                    captured.at
-                );
+                assert_matches!(&message.content, Content::Gossip(it) if it.wants > 0, "at {}",
+                    captured.at);
                 rises.push(captured.at);
             }
             None => {}

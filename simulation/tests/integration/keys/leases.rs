@@ -1,5 +1,6 @@
 //! Keys with a time to live expire in time on all nodes, even without their owner.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_protocol::message::Content;
@@ -24,7 +25,7 @@ fn line(seed: u64, count: usize) -> Sim {
 
 fn lease(sim: &mut Sim, value: &str, ttl: Duration) {
     let written = sim.with(0, |node, now| node.set_with_ttl("lease", value, ttl, now));
-    assert!(matches!(written, Ok(Some(_))), "{written:?}");
+    assert_matches!(written, Ok(Some(_)));
 }
 
 fn has(sim: &Sim, host: HostId) -> bool {
@@ -100,7 +101,7 @@ fn a_lease_can_be_shortened_and_made_permanent() {
     sim.run_for(LEASE * 2);
     assert!((0..4).all(|host| has(&sim, host)), "a plain set makes it permanent");
     let set = sim.with(0, |node, now| node.delete_after_ttl("lease", Duration::from_secs(3), now));
-    assert!(matches!(set, Ok(Some(_))));
+    assert_matches!(set, Ok(Some(_)));
     sim.run_for(Duration::from_millis(3_050));
     assert!((0..4).all(|host| !has(&sim, host)), "and this ends it");
     let none = sim.with(0, |node, now| node.delete_after_ttl("none", LEASE, now));

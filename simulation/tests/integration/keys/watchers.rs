@@ -1,6 +1,7 @@
 //! Every visible change causes an event, and the events are exactly the difference between
 //! snapshots.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -196,10 +197,7 @@ fn a_delete_and_a_set_between_two_publications_are_one_event() {
         node.set("key", "new", now).expect("a valid write");
     });
     let events = &sim.host(0).events[before..];
-    assert!(
-        matches!(events, [(_, Event::KeySet { value, .. })] if &**value == "new"),
-        "{events:?}"
-    );
+    assert_matches!(events, [(_, Event::KeySet { value, .. })] if &**value == "new");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The number of members, and the removal of dead ones.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat_protocol::{Config, ConfigError, Event, LinkLimits, NodeStatus, Timestamp};
@@ -242,7 +243,7 @@ fn a_grace_period_shorter_than_detection_allows_is_rejected() {
     config.dead_node_grace_period = Some(least);
     assert_eq!(config.validate(), Ok(()));
     config.dead_node_grace_period = Some(least - Duration::from_millis(1));
-    assert!(matches!(config.validate(), Err(ConfigError::TooShort { .. })));
+    assert_matches!(config.validate(), Err(ConfigError::TooShort { .. }));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Nodes learn addresses from peers, never advertise useless ones, and keep their identity when
 //! addresses change.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 
 use chitchat_protocol::message::{Content, Gossip};
@@ -82,8 +83,9 @@ fn an_unspecified_address_cannot_be_advertised() {
     for addr in ["0.0.0.0:7280", "[::]:7280", "10.0.0.1:0", "224.0.0.1:7280"] {
         config.advertise_addrs = vec![addr.parse().expect("an address")];
         let rejected = config.validate();
-        assert!(
-            matches!(rejected, Err(ConfigError::BadAdvertiseAddr { .. })),
+        assert_matches!(
+            rejected,
+            Err(ConfigError::BadAdvertiseAddr { .. }),
             "{addr}: {rejected:?}"
         );
     }

@@ -1,5 +1,6 @@
 //! Who is sent a large write without a pull, and how much of it (rules T8 and T9).
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -146,14 +147,14 @@ fn a_first_window_is_small_while_the_link_of_its_reader_is_slow() {
             first_flights(sim, seeds.next().unwrap())[1]
         })
     };
-    assert!(matches!(next_two(&mut sim), [32..=34, 95..110]));
+    assert_matches!(next_two(&mut sim), [32..=34, 95..110]);
 
     sim.links.downlinks.insert(1, Bottleneck::new(1_000, 100 * MS));
-    assert!(matches!(next_two(&mut sim), [95..110, 32..=34]));
+    assert_matches!(next_two(&mut sim), [95..110, 32..=34]);
 
     sim.links.downlinks.clear();
     next_two(&mut sim);
-    assert!(matches!(next_two(&mut sim), [95..110, 95..110]));
+    assert_matches!(next_two(&mut sim), [95..110, 95..110]);
 }
 
 #[test]

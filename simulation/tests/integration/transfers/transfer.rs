@@ -1,5 +1,6 @@
 //! Transfers of state: fairness, large values, short messages, packet trains and budgets.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_protocol::{Limits, LinkLimits, WriteError};
@@ -153,7 +154,7 @@ fn a_value_that_the_link_cannot_carry_is_rejected_at_the_call() {
     let version = |sim: &Sim| sim.host(0).snapshot().self_state().expect("own").max_version();
     let before = version(&sim);
     let rejected = sim.with(0, |node, now| node.set("large", &text_of(70_000, 1), now));
-    assert!(matches!(rejected, Err(WriteError::ValueTooLong { .. })), "{rejected:?}");
+    assert_matches!(rejected, Err(WriteError::ValueTooLong { .. }));
     assert_eq!(version(&sim), before);
     // The largest accepted value arrives.
     let Err(WriteError::ValueTooLong { limit, .. }) = rejected else { return };

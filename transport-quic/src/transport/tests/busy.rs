@@ -1,5 +1,7 @@
 //! A node that is short of CPU time, on real sockets.
 
+use std::assert_matches;
+
 use super::*;
 use crate::busy::{Action, InitialFilter};
 
@@ -28,5 +30,5 @@ async fn a_dial_repeats_first_packets_that_the_filter_recognises() {
         answers.push(InitialFilter::default().check(&datagram[..len], |_| true));
     }
     answers.dedup();
-    assert!(matches!(answers[..], [Action::TurnAway(_)]), "{answers:?}");
+    assert_matches!(answers[..], [Action::TurnAway(_)], "{answers:?}");
 }

@@ -1,5 +1,6 @@
 //! Connectors that fail, hang, panic, or reach the wrong node.
 
+use std::assert_matches;
 use std::io;
 
 use super::*;
@@ -141,7 +142,7 @@ fn a_tunnel_over_bare_tcp_dials_and_accepts_tcp_tls() {
 
         let (server, mut inbox) = open_tcp("server").await;
         tunnel.greet("server", server.local_addrs()[0]);
-        assert!(matches!(soon("a message", inbox.recv()).await, Some(Inbound::Message(_))));
+        assert_matches!(soon("a message", inbox.recv()).await, Some(Inbound::Message(_)));
 
         let (client, _inbox) = open_tcp("client").await;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

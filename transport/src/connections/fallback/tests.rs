@@ -1,5 +1,7 @@
 //! The timing of the fallback, in virtual time, with one scripted peer.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
@@ -284,7 +286,7 @@ async fn retries_back_off_and_delay_no_message_and_never_end() {
         assert_eq!(harness.ask(ROUND_TRIP * 2).await, Outcome::Reply);
         sleep(SECOND).await;
     }
-    assert!(matches!(harness.dials(), [20..50, 1]), "{:?}", harness.dials());
+    assert_matches!(harness.dials(), [20..50, 1], "{:?}", harness.dials());
     harness.set([Open, Open]);
     for _ in 0..40 {
         assert_eq!(harness.ask(SECOND).await, Outcome::Reply);
@@ -300,11 +302,11 @@ async fn a_handshake_that_leads_nowhere_neither_blocks_a_join_nor_resets_the_bac
         harness.hub.send(&Destination::addr(addr()), "request".into()).unwrap();
         sleep(SECOND / 2).await;
     }
-    assert!(matches!(harness.inbox.try_recv(), Some(Inbound::Message(_))));
+    assert_matches!(harness.inbox.try_recv(), Some(Inbound::Message(_)));
     for _ in 0..300 {
         assert_eq!(harness.ask(SECOND).await, Outcome::Reply);
     }
-    assert!(matches!(harness.dials(), [10..30, _]), "{:?}", harness.dials());
+    assert_matches!(harness.dials(), [10..30, _], "{:?}", harness.dials());
 }
 
 #[tokio::test(start_paused = true)]
@@ -421,7 +423,7 @@ async fn a_refusal_on_an_idle_connection_makes_the_node_probe_its_peer() {
     let mut harness = Harness::new([Open, Open]);
     harness.ask(SECOND).await;
     harness.hub.refused(addr());
-    assert!(matches!(harness.inbox.try_recv(), Some(Inbound::ConnectionLost { .. })));
+    assert_matches!(harness.inbox.try_recv(), Some(Inbound::ConnectionLost { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -456,7 +458,7 @@ async fn a_crash_of_an_unconnected_node_is_reported_if_other_peers_use_the_fallb
 
     harness.hub.send(&Destination::node("other", [addr()]), "request".into()).unwrap();
     sleep(SECOND).await;
-    assert!(matches!(harness.inbox.try_recv(), Some(Inbound::Refused { .. })));
+    assert_matches!(harness.inbox.try_recv(), Some(Inbound::Refused { .. }));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Random writes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_protocol::{Node, Timestamp, WriteError};
@@ -112,7 +113,7 @@ impl Storm {
         let tight = self.character.tight;
         self.act(|node, now| {
             let done = node.set("large", &too_long, now);
-            assert!(matches!(done, Err(WriteError::ValueTooLong { .. })), "{done:?}");
+            assert_matches!(done, Err(WriteError::ValueTooLong { .. }));
             assert_in_order(node.set("large", &fits, now), tight);
         });
     }

@@ -1,5 +1,7 @@
 //! Particular orders of events. The tests of `fallback` cover the race together with its task.
 
+use std::assert_matches;
+
 use super::*;
 
 use Carrier::{Fallback, Preferred};
@@ -15,7 +17,7 @@ impl CarrierRace {
     fn with_both_dialling() -> Self {
         let mut race = Self::ordinary();
         assert!(race.at(250, StageTimeout).is_empty());
-        assert!(matches!(race.at(260, StageTimeout)[..], [Action::DialFallback]));
+        assert_matches!(race.at(260, StageTimeout)[..], [Action::DialFallback]);
         race
     }
 
@@ -33,7 +35,7 @@ impl CarrierRace {
 #[test]
 fn a_failure_of_the_preferred_carrier_ends_the_head_start() {
     let actions = CarrierRace::ordinary().at(10, Failed(Preferred, Gone));
-    assert!(matches!(actions[..], [Action::DialFallback]));
+    assert_matches!(actions[..], [Action::DialFallback]);
 }
 
 #[test]
@@ -42,14 +44,14 @@ fn a_stalled_handshake_delays_the_fallback_by_two_seconds() {
     race.note_response(Preferred);
     race.at(250, StageTimeout);
     assert!(race.at(260, StageTimeout).is_empty());
-    assert!(matches!(race.at(2_000, StageTimeout)[..], [Action::DialFallback]));
+    assert_matches!(race.at(2_000, StageTimeout)[..], [Action::DialFallback]);
 }
 
 #[test]
 fn a_busy_peer_cancels_the_fallback_unless_its_handshake_is_running() {
     let busy = || Failed(Preferred, Unreachable(Busy));
     let actions = CarrierRace::with_both_dialling().at(300, busy());
-    assert!(matches!(actions[..], [Action::Fail(Unreachable(Busy))]));
+    assert_matches!(actions[..], [Action::Fail(Unreachable(Busy))]);
 
     let mut race = CarrierRace::with_both_dialling();
     race.note_response(Fallback);
@@ -64,7 +66,7 @@ fn refusals_of_both_carriers_are_reported_immediately_in_either_order() {
     {
         let mut race = CarrierRace::with_both_dialling();
         assert!(race.at(300, first).is_empty());
-        assert!(matches!(race.at(310, second)[..], [Action::Report(Refusal::Both)]));
+        assert_matches!(race.at(310, second)[..], [Action::Report(Refusal::Both)]);
     }
 }
 
@@ -73,6 +75,6 @@ fn the_last_pause_lets_a_held_refusal_be_reported() {
     let mut race = CarrierRace::with_both_dialling();
     race.at(300, Failed(Fallback, Unreachable(PortClosed)));
     assert!(race.at(310, Failed(Preferred, Unreachable(TimedOut))).is_empty());
-    assert!(matches!(race.at(550, RefusalTimeout)[..], [Action::Report(Refusal::Only(Fallback))]));
-    assert!(matches!(race.at(600, StageTimeout)[..], [Action::Fail(Unreachable(TimedOut))]));
+    assert_matches!(race.at(550, RefusalTimeout)[..], [Action::Report(Refusal::Only(Fallback))]);
+    assert_matches!(race.at(600, StageTimeout)[..], [Action::Fail(Unreachable(TimedOut))]);
 }
