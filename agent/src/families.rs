@@ -29,8 +29,8 @@ pub(crate) fn reached_over(stats: &Stats) -> Option<String> {
     (!families.is_empty()).then(|| format!("reached over {}", families.join(" and ")))
 }
 
-/// The private addresses of a stored peer, or all if it has none. A seed brings its network into use,
-/// and nodes of 0.1.1 have advertised public addresses beside those of their private network.
+/// The private addresses of a stored peer, or all if it has none. Gossip uses the networks of a
+/// node's seeds, so a public address among them would move it off the private network.
 pub(crate) fn private_or_all(addrs: &[SocketAddr]) -> impl Iterator<Item = &SocketAddr> {
     let is_private = |addr: &SocketAddr| match addr.ip() {
         // Some VPNs use 100.64.0.0/10.
