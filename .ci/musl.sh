@@ -18,7 +18,7 @@ build_with_own_std() {
         ar rs "$unwinder" "$scratch/fprintf.o"
         install -D -m 644 -t "$libraries" "$unwinder"
     fi
-    RUSTC_BOOTSTRAP=1 CARGO_TARGET_X86_64_UNKNOWN_LINUX_MUSL_LINKER=musl-gcc \
+    CARGO_TARGET_X86_64_UNKNOWN_LINUX_MUSL_LINKER=musl-gcc \
         RUSTFLAGS="-C link-self-contained=no -C relocation-model=static -L $libraries" "${musl_build[@]}" -Zbuild-std
 }
 

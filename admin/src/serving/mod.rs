@@ -113,7 +113,7 @@ pub async fn serve(mut listener: impl Listener, app: Router, end: impl Future<Ou
                     request.extensions_mut().insert(OnUnixSocket);
                 }
                 let slot = Arc::clone(&slot);
-                let handler = app.call(request).unwrap_or_else(|never| never);
+                let handler = app.call(request).unwrap_or_else(|never| match never {});
                 async move { Ok::<_, !>(slot.respond(handler).await) }
             });
             let connection = graceful.watch(http.serve_connection(io, service));
