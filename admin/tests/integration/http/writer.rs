@@ -187,6 +187,21 @@ async fn a_holder_overtakes_a_slow_batch_which_is_then_refused() {
     assert_eq!([setup.node.get("k"), setup.node.get("other")], [None, None]);
 }
 
+#[tokio::test]
+async fn a_value_that_is_set_after_a_hold_is_stored_after_the_holders_removal() {
+    let mut setup = Setup::new().await;
+    setup.stall().await;
+    assert_eq!(setup.hold("stored").await, StatusCode::OK);
+    let release = setup.send_with(Request::builder().header(HOLDER, "1"), "DELETE /v1/keys/stored");
+    assert_eq!(release.await, StatusCode::OK);
+    let set = setup.send("PUT /v1/keys/stored later");
+    setup.commit();
+
+    assert_eq!(setup.next_group().await, ["stored: Temporary", r#"stored: Set("later")"#]);
+    setup.commit();
+    assert_eq!(set.await, StatusCode::OK);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_removal_of_a_value_that_a_holder_has_replaced_is_repeated() {
     let mut setup = Setup::new().await;
