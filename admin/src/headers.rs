@@ -34,10 +34,9 @@ pub enum Intent {
 }
 
 impl Intent {
-    pub(crate) fn of(headers: &HeaderMap) -> Intent {
-        let given: Option<u64> = number(headers, INTENT);
-        let others = [Intent::Renew, Intent::Confirm];
-        others.into_iter().find(|it| Some(*it as u64) == given).unwrap_or(Intent::Acquire)
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Intent> {
+        let given: u64 = number(headers, INTENT)?;
+        [Intent::Acquire, Intent::Renew, Intent::Confirm].into_iter().find(|it| *it as u64 == given)
     }
 }
 

@@ -44,7 +44,6 @@ pub(crate) struct Holder {
     number: u64,
     /// When it says that it has started, so that the order of holders outlasts this process.
     since: Instant,
-    intent: Intent,
 }
 
 impl Holder {
@@ -53,7 +52,7 @@ impl Holder {
         let held_for = Duration::from_millis(number(headers, HELD_FOR).unwrap_or(0));
         let now = Instant::now();
         let since = now.checked_sub(held_for).unwrap_or(now);
-        Some(Holder { number: number(headers, HOLDER)?, since, intent: Intent::of(headers) })
+        Some(Holder { number: number(headers, HOLDER)?, since })
     }
 }
 
@@ -149,6 +148,7 @@ impl Leases {
     pub(crate) fn renew(
         self: &Arc<Self>,
         holder: &Holder,
+        intent: Intent,
         key: &str,
         value: &str,
         ttl: Duration,
@@ -157,11 +157,11 @@ impl Leases {
         let mut leases = self.unexpired(now);
         let id = (key.to_owned(), holder.number);
         let previous = leases.get(&id);
-        if previous.is_none() && self.is_displaced(&leases, &id, value, holder.intent) {
+        if previous.is_none() && self.is_displaced(&leases, &id, value, intent) {
             return Err(NoEffect::Displaced);
         }
 
-        let is_current = holder.intent == Intent::Confirm
+        let is_current = intent == Intent::Confirm
             && self.node.get(key).is_some_and(|current| *current == *value);
         let confirmed = previous.filter(|_| is_current);
         let mut lease = Lease {

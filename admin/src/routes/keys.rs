@@ -12,6 +12,7 @@ use chitchat::ChitchatHandle;
 use crate::api::{KeyChanges, KeysChanged, WriteResult};
 use crate::duration::parse_duration;
 use crate::error_response::ErrorResponse;
+use crate::headers::Intent;
 use crate::health::Checkup;
 use crate::leases::{Holder, NoEffect, Outcome};
 use crate::routes::query::Parameters;
@@ -26,15 +27,19 @@ struct One {
     value: Option<String>,
     ttl: Option<Duration>,
     holder: Option<Holder>,
+    intent: Option<Intent>,
 }
 
 async fn apply(checkup: &Checkup, change: One) -> Result<Outcome, ErrorResponse> {
-    let One { key, value, ttl, holder } = change;
+    let One { key, value, ttl, holder, intent } = change;
     let Checkup { writer, leases, .. } = checkup;
 
     let outcome = match (holder, value, ttl) {
         (Some(holder), Some(value), Some(ttl)) => {
-            writer.overtake(&[&key], || leases.renew(&holder, &key, &value, ttl))
+            let intent = intent.ok_or_else(|| {
+                ErrorResponse::bad_request("the holder states no intent; upgrade `chitchat hold`")
+            })?;
+            writer.overtake(&[&key], || leases.renew(&holder, intent, &key, &value, ttl))
         }
         (Some(holder), None, None) => writer.overtake(&[&key], || leases.release(&holder, &key)),
         (_, value, _) => {
@@ -87,14 +92,14 @@ pub(crate) async fn set(
     value: String,
 ) -> Result<Json<WriteResult>, ErrorResponse> {
     let holder = Holder::of(&headers);
-    // A holder asks whether the node would accept its value. Unlike a header, a parameter is
-    // rejected by a node that does not know it, which would otherwise set the key.
+    // A holder asks whether the node would accept its value.
     if holder.is_some() && parameters.take_bool("check")? == Some(true) {
         check_entry(&checkup.node, &key, &value)?;
         return Ok(describe(&checkup, &Outcome { version: None, is_held: false }));
     }
 
-    write_one(&checkup, One { key, value: Some(value), ttl: ttl(parameters)?, holder }).await
+    let (ttl, intent) = (ttl(parameters)?, Intent::of(&headers));
+    write_one(&checkup, One { key, value: Some(value), ttl, holder, intent }).await
 }
 
 /// `DELETE /v1/keys/{key}?ttl=30s`
@@ -105,7 +110,7 @@ pub(crate) async fn delete(
     headers: HeaderMap,
 ) -> Result<Json<WriteResult>, ErrorResponse> {
     let holder = Holder::of(&headers);
-    write_one(&checkup, One { key, value: None, ttl: ttl(parameters)?, holder }).await
+    write_one(&checkup, One { key, value: None, ttl: ttl(parameters)?, holder, intent: None }).await
 }
 
 /// `POST /v1/keys?ttl=30s`. The body is JSON whatever its stated type, so that `curl -d` works.

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use chitchat::ChitchatHandle;
 use chitchat::transport::memory::MemoryNetwork;
-use chitchat_admin::__internal::HOLDER;
+use chitchat_admin::__internal::{HOLDER, INTENT, Intent};
 use chitchat_admin::{Access, Admin, KeyStore, KeyWrite};
 use chitchat_test_support::wait::soon;
 use futures_util::FutureExt as _;
@@ -85,7 +85,7 @@ impl Setup {
     }
 
     async fn hold(&self, key: &str) -> StatusCode {
-        let holder = Request::builder().header(HOLDER, "1");
+        let holder = Request::builder().header(HOLDER, "1").header(INTENT, Intent::Acquire as u64);
         self.send_with(holder, &format!("PUT /v1/keys/{key}?ttl=1h held")).await
     }
 
@@ -232,4 +232,13 @@ async fn a_full_queue_refuses_further_changes() {
     setup.commit();
     assert_eq!(last.await, StatusCode::OK);
     assert_eq!(setup.node.get("k").as_deref(), Some("last"));
+}
+
+#[tokio::test]
+async fn a_holders_value_without_an_intent_is_rejected() {
+    let setup = Setup::new().await;
+
+    let put = setup.send_with(Request::builder().header(HOLDER, "1"), "PUT /v1/keys/k?ttl=1h v");
+
+    assert_eq!((put.await, setup.node.get("k")), (StatusCode::BAD_REQUEST, None));
 }
