@@ -10,6 +10,7 @@ mod database;
 mod directory;
 mod files;
 mod format_1;
+mod index;
 mod initial_keys;
 mod owner;
 mod peers;

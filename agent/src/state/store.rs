@@ -3,7 +3,7 @@
 //! Each write first does whatever the directory still needs. So a disk that was full or missing at
 //! the start is used as soon as it works, and nothing is confirmed before that.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use super::contents;
 use super::database::{self, Database};
 use super::directory::{Directory, Location};
+use super::index::{Index, Stored};
 use super::owner::Owner;
 use super::row::{Edit, Expiry, KeyValues, Kind, Row};
 
@@ -41,76 +42,6 @@ struct Disk {
     rejected: BTreeSet<String>,
     /// Undoes writes that the node has refused. It is only left here if that has failed.
     undo: Vec<Edit>,
-}
-
-#[derive(Default)]
-struct Index {
-    configured: KeyValues,
-    /// The keys that have a row.
-    stored: HashMap<String, Stored>,
-    /// The error of the last attempt to write.
-    fault: Option<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stored {
-    /// It outlasts a temporary value, which must not bring the configured one back.
-    Deletion,
-    /// A value, or a row that is outdated.
-    Replaceable,
-}
-
-impl Index {
-    fn record(&mut self, row: &Row) {
-        if row.kind != Kind::Peer {
-            let stored = if self.is_deletion(row) { Stored::Deletion } else { Stored::Replaceable };
-            self.stored.insert(row.key.clone(), stored);
-        }
-    }
-
-    fn record_edits(&mut self, edits: &[Edit]) {
-        for edit in edits {
-            match edit {
-                Edit::Put(row) => self.record(row),
-                Edit::Remove(_, key) => drop(self.stored.remove(key)),
-                Edit::RemoveAll(_) => {}
-            }
-        }
-    }
-
-    fn is_deletion(&self, row: &Row) -> bool {
-        row.value.is_none() && row.is_current(&self.configured)
-    }
-
-    fn row(&self, kind: Kind, key: &str, value: Option<String>) -> Row {
-        Row { configured: self.configured.get(key).cloned(), ..Row::new(kind, key, value) }
-    }
-
-    /// Returns the edits that give `keys` the effect of `writes` on their `previous` rows.
-    fn edits<'a>(
-        &self,
-        keys: &BTreeSet<&'a str>,
-        previous: &BTreeMap<&'a str, Row>,
-        writes: impl Iterator<Item = &'a (&'a str, KeyWrite<'a>)>,
-    ) -> Vec<Edit> {
-        let mut rows = previous.clone();
-        for &(key, write) in writes {
-            let row = match write {
-                KeyWrite::Set(value) => Some(self.row(Kind::Key, key, Some(value.to_owned()))),
-                KeyWrite::Delete => {
-                    Some(self.row(Kind::Key, key, None)).filter(|it| it.configured.is_some())
-                }
-                KeyWrite::Temporary => rows.remove(key).filter(|row| self.is_deletion(row)),
-            };
-            match row {
-                Some(row) => rows.insert(key, row),
-                None => rows.remove(key),
-            };
-        }
-
-        let removal = |key: &str| Edit::Remove(Kind::Key, key.to_owned());
-        keys.iter().map(|key| rows.remove(key).map_or_else(|| removal(key), Edit::Put)).collect()
-    }
 }
 
 /// What the start has found.

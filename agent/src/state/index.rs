@@ -1,0 +1,77 @@
+//! What the store keeps in memory about its rows, so that it can answer without the disk.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use chitchat_admin::KeyWrite;
+
+use super::row::{Edit, KeyValues, Kind, Row};
+
+#[derive(Default)]
+pub(super) struct Index {
+    pub(super) configured: KeyValues,
+    /// The keys that have a row.
+    pub(super) stored: HashMap<String, Stored>,
+    /// The error of the last attempt to write.
+    pub(super) fault: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stored {
+    /// It outlasts a temporary value, which must not bring the configured one back.
+    Deletion,
+    /// A value, or a row that is outdated.
+    Replaceable,
+}
+
+impl Index {
+    pub(super) fn record(&mut self, row: &Row) {
+        if row.kind != Kind::Peer {
+            let stored = if self.is_deletion(row) { Stored::Deletion } else { Stored::Replaceable };
+            self.stored.insert(row.key.clone(), stored);
+        }
+    }
+
+    pub(super) fn record_edits(&mut self, edits: &[Edit]) {
+        for edit in edits {
+            match edit {
+                Edit::Put(row) => self.record(row),
+                Edit::Remove(_, key) => drop(self.stored.remove(key)),
+                Edit::RemoveAll(_) => {}
+            }
+        }
+    }
+
+    fn is_deletion(&self, row: &Row) -> bool {
+        row.value.is_none() && row.is_current(&self.configured)
+    }
+
+    pub(super) fn row(&self, kind: Kind, key: &str, value: Option<String>) -> Row {
+        Row { configured: self.configured.get(key).cloned(), ..Row::new(kind, key, value) }
+    }
+
+    /// Returns the edits that give `keys` the effect of `writes` on their `previous` rows.
+    pub(super) fn edits<'a>(
+        &self,
+        keys: &BTreeSet<&'a str>,
+        previous: &BTreeMap<&'a str, Row>,
+        writes: impl Iterator<Item = &'a (&'a str, KeyWrite<'a>)>,
+    ) -> Vec<Edit> {
+        let mut rows = previous.clone();
+        for &(key, write) in writes {
+            let row = match write {
+                KeyWrite::Set(value) => Some(self.row(Kind::Key, key, Some(value.to_owned()))),
+                KeyWrite::Delete => {
+                    Some(self.row(Kind::Key, key, None)).filter(|it| it.configured.is_some())
+                }
+                KeyWrite::Temporary => rows.remove(key).filter(|row| self.is_deletion(row)),
+            };
+            match row {
+                Some(row) => rows.insert(key, row),
+                None => rows.remove(key),
+            };
+        }
+
+        let removal = |key: &str| Edit::Remove(Kind::Key, key.to_owned());
+        keys.iter().map(|key| rows.remove(key).map_or_else(|| removal(key), Edit::Put)).collect()
+    }
+}
