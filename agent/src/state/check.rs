@@ -4,18 +4,29 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::SystemTime;
 
 use rustix::fs::{Access, access};
 
 use super::contents::{Contents, overrides};
-use super::database::{self, Sharing};
+use super::database;
 use super::directory::Location;
 use super::files::{self, unless_missing};
 use super::initial_keys::MAX_NAMED;
 use super::owner::{self, Claim, Owner};
+use super::store::Store;
 use crate::config::Config;
 use crate::exit::Failure;
+
+/// The store of this process. It is global because SQLite's locks are: any check that opened the
+/// database again would release them.
+static OWN_STORE: OnceLock<Weak<Store>> = OnceLock::new();
+
+/// Makes all later checks in this process use the connection of `store`.
+pub(super) fn read_through(store: &Arc<Store>) {
+    OWN_STORE.get_or_init(|| Arc::downgrade(store));
+}
 
 /// What a start would find.
 #[derive(Default)]
@@ -85,9 +96,22 @@ fn read(path: &Path, config: &Config, inspection: &mut Inspection) -> io::Result
     let tls = config.transport.tls().and_then(|files| files.check(&config.node, drop).ok());
     let own = Owner::of(config, tls.as_ref());
     let claim = Claim::read(path, &own)?;
-    let Contents { rows, damage, .. } = Contents::read(&claim, Sharing::Shared)?;
+    let contents = match OWN_STORE.get().and_then(Weak::upgrade) {
+        Some(store) => store.read(&claim),
+        None => Contents::read(&claim, None),
+    };
 
     let shown = path.display();
+    let Contents { rows, damage, .. } = match contents {
+        Err(error) if error.kind() == ErrorKind::ResourceBusy => {
+            inspection.warnings.push(format!(
+                "the keys in the state directory {shown} were not checked, because an agent keeps \
+                 changing them; run `chitchat doctor` to have that agent check them"
+            ));
+            return Ok(());
+        }
+        contents => contents?,
+    };
     if let Some(other) = claim.foreign_owner() {
         inspection.warnings.push(format!(
             "the state directory {shown} belongs to {}, so its keys and peers will be set aside at \

@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::database::{self, Database, Sharing};
-use super::format_1;
+use super::database::{self, Database, Scan};
 use super::owner::{Claim, Owner};
 use super::row::{Edit, KeyValues, Kind, Row};
+use super::{files, format_1};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Source {
@@ -30,16 +30,18 @@ pub(super) struct Contents {
 
 impl Contents {
     /// Changes nothing, so it also works on a disk that is full or read-only.
-    pub(super) fn read(claim: &Claim, sharing: Sharing) -> io::Result<Contents> {
+    ///
+    /// `open` is the database that this process has open, if any.
+    pub(super) fn read(claim: &Claim, open: Option<&Database>) -> io::Result<Contents> {
         let folders = claim.folders();
-        let find = |name| folders.iter().map(|it| it.join(name)).find(|file| file.exists());
+        let find = |name| files::first_existing(folders.iter().map(|it| it.join(name)));
         let old_files = format_1::find(&folders)?;
 
         // An import counts once the owner has the new format. Old files next to a database were put
         // there later, by a rollback or an operator.
-        let replacement = find(database::REPLACEMENT).filter(|_| !claim.has_format_1());
+        let replacement = find(database::REPLACEMENT)?.filter(|_| !claim.has_format_1());
         let is_format_1 = claim.has_format_1() || !old_files.is_empty();
-        let (source, file) = match (replacement, find(database::FILE)) {
+        let (source, file) = match (replacement, find(database::FILE)?) {
             (Some(file), _) => (Source::Replacement, file),
             _ if is_format_1 => {
                 let (rows, damage) = format_1::read(old_files)?;
@@ -49,7 +51,10 @@ impl Contents {
             (None, None) => return Ok(Contents::default()),
         };
 
-        let (rows, damage) = database::read(&file, sharing)?;
+        let Scan { rows, damage } = match open {
+            Some(open) => open.read(&file)?,
+            None => database::read(&file)?,
+        };
         Ok(Contents { rows, damage: Vec::from_iter(damage), source })
     }
 }
@@ -66,7 +71,7 @@ pub(super) fn prepare(
 ) -> io::Result<(Database, Vec<Row>)> {
     Claim::read(folder, own)?.carry_out(own)?;
     let claim = Claim::read(folder, own)?;
-    let Contents { rows, damage, source } = Contents::read(&claim, Sharing::Exclusive)?;
+    let Contents { rows, damage, source } = Contents::read(&claim, None)?;
 
     let is_rejected =
         |row: &Row| row.kind == Kind::Key && row.value.is_some() && rejected.contains(&row.key);

@@ -67,7 +67,7 @@ pub(super) fn check_version(path: &Path, version: u32) -> io::Result<()> {
         return Ok(());
     }
     let error = format!("it has the format version {version}, which needs a newer agent");
-    Err(about(path, &io::Error::other(error)))
+    Err(about(path, &io::Error::new(ErrorKind::Unsupported, error)))
 }
 
 pub(super) fn write_json(folder: &Path, name: &str, data: &impl Serialize) -> io::Result<()> {
@@ -119,6 +119,22 @@ pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
     }
 }
 
+/// Unlike [`Path::exists`], this does not mistake a failing disk for a missing file.
+pub(super) fn exists(path: &Path) -> io::Result<bool> {
+    match path.try_exists() {
+        Err(error) if error.kind() == ErrorKind::NotADirectory => Ok(false),
+        found => found.map_err(|error| about(path, &error)),
+    }
+}
+
+/// Returns the first of the paths that exists.
+pub(super) fn first_existing(paths: impl Iterator<Item = PathBuf>) -> io::Result<Option<PathBuf>> {
+    paths
+        .filter_map(|path| exists(&path).map(|it| it.then_some(path)).transpose())
+        .next()
+        .transpose()
+}
+
 pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
@@ -126,14 +142,20 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// An unused name for a file that is set aside.
-pub(super) fn aside_name(path: &Path) -> PathBuf {
-    let mut names = (1..u32::MAX).map(|number| with_suffix(path, &format!(".aside-{number}")));
-    names.find(|name| !name.exists()).unwrap_or_else(|| with_suffix(path, ".aside"))
+pub(super) fn aside_name(path: &Path) -> io::Result<PathBuf> {
+    let mut number = 1;
+    loop {
+        let name = with_suffix(path, &format!(".aside-{number}"));
+        if !exists(&name)? {
+            return Ok(name);
+        }
+        number += 1;
+    }
 }
 
 /// Renames a file or directory, if it exists, to make room for another.
 pub(super) fn set_aside(path: &Path) -> io::Result<()> {
-    let aside = aside_name(path);
+    let aside = aside_name(path)?;
     if unless_missing(fs::rename(path, &aside))?.is_some() {
         report_aside(&aside);
     }

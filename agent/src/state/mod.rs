@@ -20,13 +20,13 @@ mod upkeep;
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) use check::{Inspection, check};
 use chitchat::tls::NodeTls;
 use contents::Contents;
-use database::Sharing;
 use directory::{Directory, Location};
 pub(crate) use initial_keys::InitialKeys;
 use owner::{Claim, Owner};
@@ -74,6 +74,7 @@ impl State {
 
         let found = Found { directory, is_declined, rows: &rows };
         let store = Arc::new(Store::new(location, owner, config.keys.clone(), found));
+        check::read_through(&store);
         let mut peers = StoredPeers::new(Arc::clone(&store), &rows);
         if has_moved {
             peers.stop_seeking();
@@ -101,16 +102,21 @@ type Opened = (Directory, Vec<Row>, Option<Owner>);
 fn read(location: &Location, owner: &Owner) -> io::Result<Option<Opened>> {
     let directory = match location {
         Location::Configured(_) => Directory::create(location)?,
-        Location::Default(Some(path)) if path.exists() => wait_for_lock(location)?,
+        Location::Default(Some(path)) if may_exist(path) => wait_for_lock(location)?,
         Location::Default(_) => return Ok(None),
     };
 
     let claim = Claim::read(&directory.path, owner)?;
-    let Contents { rows, damage, .. } = Contents::read(&claim, Sharing::Exclusive)?;
+    let Contents { rows, damage, .. } = Contents::read(&claim, None)?;
     for reason in damage {
         tracing::warn!(reason, "a state file is damaged: starting with what is intact");
     }
     Ok(Some((directory, rows, claim.named().cloned())))
+}
+
+/// A home that this user cannot enter has nothing of this agent. Other errors show when it is locked.
+fn may_exist(path: &Path) -> bool {
+    files::exists(path).unwrap_or_else(|error| error.kind() != ErrorKind::PermissionDenied)
 }
 
 fn wait_for_lock(location: &Location) -> io::Result<Directory> {

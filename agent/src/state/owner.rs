@@ -5,6 +5,7 @@
 //! a subdirectory. So a start under a wrong name loses nothing. Each step can be repeated after a crash.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
@@ -108,16 +109,30 @@ impl Owner {
         names.retain(|name| name.starts_with(SUBFOLDER_PREFIX));
         names.sort();
 
-        // Another user's subdirectory may be unreadable. Those of format 1 do not name their owner.
-        let named = names.iter().filter_map(|name| {
+        let mut candidates = Vec::new();
+        for name in names {
             match files::read_json::<Owner>(&folder.join(name).join(FORMER_FILE)) {
-                Ok(Json::Whole { data, .. }) => Some(data),
-                _ => None,
+                Ok(Json::Whole { data, .. }) => candidates.push(data),
+                Err(error) if !is_of_another_agent(&error) => return Err(error),
+                _ => {}
             }
-        });
-        let mut former = named.chain([Owner { traits: None, ..self.clone() }]);
-        Ok(former.find(|owner| owner.is_same_node(self) && owner.subfolder(folder).is_dir()))
+        }
+        // The subdirectories of format 1 do not name their owner.
+        candidates.push(Owner { traits: None, ..self.clone() });
+
+        for owner in candidates {
+            if owner.is_same_node(self) && files::exists(&owner.subfolder(folder))? {
+                return Ok(Some(owner));
+            }
+        }
+        Ok(None)
     }
+}
+
+/// Whether a subdirectory is unreadable because of its user or its format, or is no directory.
+fn is_of_another_agent(error: &io::Error) -> bool {
+    use ErrorKind::{NotADirectory, PermissionDenied, Unsupported};
+    matches!(error.kind(), PermissionDenied | Unsupported | NotADirectory)
 }
 
 /// How a node relates to a directory.
@@ -138,9 +153,9 @@ impl Claim {
 
         let former = match named {
             _ if is_foreign => own.find_former(folder)?,
-            _ if folder.join(database::FILE).exists() => None,
+            _ if files::exists(&folder.join(database::FILE))? => None,
             // A move was interrupted.
-            Some(named) => Some(named.clone()).filter(|named| named.subfolder(folder).is_dir()),
+            Some(named) => files::exists(&named.subfolder(folder))?.then(|| named.clone()),
             None => own.find_former(folder)?,
         };
         Ok(Claim { folder: folder.to_owned(), found, is_foreign, former })
@@ -220,10 +235,10 @@ fn contents(folder: &Path) -> io::Result<Vec<String>> {
 
 fn move_contents(from: &Path, to: &Path) -> io::Result<()> {
     database::make_movable(from)?;
-    if from.join(database::FILE).exists() && to.join(database::FILE).exists() {
+    if files::exists(&from.join(database::FILE))? && files::exists(&to.join(database::FILE))? {
         database::set_aside(&to.join(database::FILE))?;
     }
-    if from.join(format_1::ARCHIVE).exists() {
+    if files::exists(&from.join(format_1::ARCHIVE))? {
         files::set_aside(&to.join(format_1::ARCHIVE))?;
     }
 

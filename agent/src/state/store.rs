@@ -11,11 +11,11 @@ use std::time::{Duration, SystemTime};
 use chitchat_admin::{KeyStore, KeyWrite};
 use tokio::sync::Notify;
 
-use super::contents;
+use super::contents::{self, Contents};
 use super::database::{self, Database};
 use super::directory::{Directory, Location};
 use super::index::{Index, Stored};
-use super::owner::Owner;
+use super::owner::{Claim, Owner};
 use super::row::{Edit, Expiry, KeyValues, Kind, Row};
 
 /// A key and its new value in the configuration. `None` if it was removed there.
@@ -93,6 +93,11 @@ impl Store {
                 *stored = Stored::Replaceable;
             }
         }
+    }
+
+    /// Reads this or any other state directory. Writes wait for it.
+    pub(super) fn read(&self, claim: &Claim) -> io::Result<Contents> {
+        Contents::read(claim, lock(&self.disk).database.as_ref())
     }
 
     /// Finds out whether the directory can be written now, and updates the fault.

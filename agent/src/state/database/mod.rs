@@ -1,4 +1,7 @@
 //! The SQLite file that holds the rows.
+//!
+//! While a [`Database`] is open, this process must not open its file again, because closing any
+//! descriptor of a file releases all of the process's locks on it.
 
 mod read;
 mod replace;
@@ -12,10 +15,10 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
-pub(super) use self::read::{Sharing, read};
+pub(super) use self::read::{Scan, read};
 pub(super) use self::replace::{install_replacement, make_movable, set_aside, write_replacement};
 pub(super) use self::write::Database;
-use super::files::with_suffix;
+use super::files::{unless_missing, with_suffix};
 use super::row::{Expiry, Kind, Row};
 
 pub(super) const FILE: &str = "state.db";
@@ -42,7 +45,8 @@ pub(super) fn is_part(name: &str) -> bool {
         || name.strip_prefix(FILE).is_some_and(|it| ["", LOG, LOG_INDEX].contains(&it))
 }
 
-/// Whether an error of this module is due to the content of a file.
+/// Whether an error of this module may be due to the content of a file. SQLite reports some failed
+/// reads in the same way, so only [`read()`] can tell.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     error.kind() == ErrorKind::InvalidData
 }
@@ -58,8 +62,9 @@ fn convert(error: rusqlite::Error) -> io::Error {
     io::Error::new(kind, error.to_string())
 }
 
-fn has_logged_commits(file: &Path) -> bool {
-    with_suffix(file, LOG).metadata().is_ok_and(|log| log.len() > LOG_HEADER_LEN)
+fn has_logged_commits(file: &Path) -> io::Result<bool> {
+    let log = unless_missing(with_suffix(file, LOG).metadata())?;
+    Ok(log.is_some_and(|log| log.len() > LOG_HEADER_LEN))
 }
 
 fn connect(file: &Path, parameter: &str, flags: OpenFlags) -> io::Result<Connection> {

@@ -10,7 +10,7 @@ use rusqlite::OpenFlags;
 
 use super::{
     DRAFT, Database, FILE, LOG, LOG_INDEX, REPLACEMENT, SCHEMA, SETTINGS, connect, convert,
-    has_logged_commits, is_damage, put,
+    has_logged_commits, is_damage, put, read,
 };
 use crate::state::files::{self, VERSION, unless_missing, with_suffix};
 use crate::state::row::Row;
@@ -55,7 +55,7 @@ pub(in crate::state) fn install_replacement(folder: &Path) -> io::Result<()> {
 
 /// Also removes a log without a database, which SQLite would apply to the next one.
 pub(in crate::state) fn set_aside(file: &Path) -> io::Result<()> {
-    let aside_log = with_suffix(&files::aside_name(file), LOG);
+    let aside_log = with_suffix(&files::aside_name(file)?, LOG);
     unless_missing(fs::remove_file(with_suffix(file, LOG_INDEX)))?;
     unless_missing(fs::rename(with_suffix(file, LOG), aside_log))?;
     files::set_aside(file)
@@ -64,11 +64,11 @@ pub(in crate::state) fn set_aside(file: &Path) -> io::Result<()> {
 /// Empties the log, so that the files can be moved one by one.
 pub(in crate::state) fn make_movable(folder: &Path) -> io::Result<()> {
     let file = folder.join(FILE);
-    if !file.exists() || !has_logged_commits(&file) {
+    if !files::exists(&file)? || !has_logged_commits(&file)? {
         return Ok(());
     }
     match Database::open(folder).and_then(|database| database.checkpoint()) {
-        Err(error) if is_damage(&error) => Ok(()),
+        Err(error) if is_damage(&error) => read(&file)?.damage.map(drop).ok_or(error),
         outcome => outcome,
     }
 }

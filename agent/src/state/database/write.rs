@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 
+use super::read::{Scan, read, scan_into, scan_twice_if_damaged};
 use super::{FILE, SELECT, SETTINGS, connect, convert, decode, put};
 use crate::state::files::{self, VERSION};
 use crate::state::row::{Edit, Kind, Row};
@@ -15,6 +16,8 @@ use crate::state::row::{Edit, Kind, Row};
 /// A connection for writing. Hold the lock of the directory while it exists.
 pub(in crate::state) struct Database {
     connection: Connection,
+    /// It follows `connection`, so that it is closed after that.
+    handle: File,
     file: PathBuf,
     inode: u64,
 }
@@ -23,8 +26,9 @@ impl Database {
     pub(in crate::state) fn open(folder: &Path) -> io::Result<Database> {
         // SQLite would silently fall back to reading.
         let file = folder.join(FILE);
-        let found = File::options().write(true).open(&file).and_then(|file| file.metadata());
-        let inode = found.map_err(|error| files::about(&file, &error))?.ino();
+        let handle = File::options().read(true).write(true).open(&file);
+        let handle = handle.map_err(|error| files::about(&file, &error))?;
+        let inode = handle.metadata()?.ino();
 
         let connection = connect(&file, "", OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         let settings = format!(
@@ -32,12 +36,26 @@ impl Database {
              PRAGMA secure_delete = ON; {SETTINGS}"
         );
         connection.execute_batch(&settings).map_err(convert)?;
-        Ok(Database { connection, file, inode })
+        Ok(Database { connection, handle, file, inode })
     }
 
     /// False if the file was deleted or moved, in which case commits would still succeed.
     pub(in crate::state) fn is_in_place(&self) -> bool {
         self.file.metadata().is_ok_and(|found| found.ino() == self.inode)
+    }
+
+    /// Reads any database, through this connection if it is the same file.
+    pub(in crate::state) fn read(&self, file: &Path) -> io::Result<Scan> {
+        let (found, own) = (file.metadata()?, self.handle.metadata()?);
+        if (found.dev(), found.ino()) != (own.dev(), own.ino()) {
+            return read(file);
+        }
+
+        scan_twice_if_damaged(file, &self.handle, |rows| {
+            // The cache could hide damage.
+            self.connection.release_memory().map_err(convert)?;
+            scan_into(rows, &self.connection, file)
+        })
     }
 
     /// Returns the rows of [`Kind::Key`] that exist for these keys.

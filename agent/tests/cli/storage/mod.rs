@@ -3,6 +3,8 @@
 mod default_state;
 mod durability;
 mod faults;
+mod faulty_disk;
 mod kills;
+mod reading;
 pub(crate) mod state;
 mod stored;

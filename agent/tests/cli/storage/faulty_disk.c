@@ -1,0 +1,99 @@
+// A library for LD_PRELOAD that makes the file operations in one directory fail.
+//
+//   FAULT_DIRECTORY  the directory
+//   FAULT_KIND       see FAULTS
+//   FAULT_AT         how many operations of that kind succeed first
+//   FAULT_SWITCH     a file. The fault lasts while it exists, and each failed operation is logged there
+
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+// A late read is one of the database beyond its first page, which the start usually has in its cache.
+enum { READS = 1, READS_LATE = 2, CHANGES = 4, ALLOCATES = 8, MAPS = 16 };
+enum { WRITES = CHANGES | ALLOCATES };
+
+static const struct fault {
+    const char *kind;
+    int operations, error, is_lasting;
+} FAULTS[] = {
+    {"full", ALLOCATES, ENOSPC, 1},
+    {"eio", READS | CHANGES, EIO, 1},
+    {"eio-once", READS | CHANGES, EIO, 0},
+    {"kill", CHANGES, 0, 0},
+    {"bad-sectors", READS_LATE, EIO, 1},
+    {"no-maps", MAPS, ENODEV, 1},
+};
+
+static int path_fails(const char *name, const char *path, int operation) {
+    static atomic_long count;
+    const char *directory = getenv("FAULT_DIRECTORY");
+    if (!path || strncmp(path, directory, strlen(directory))) return 0;
+    if (!strstr(path, "/state.db")) operation &= ~READS_LATE;
+
+    const struct fault *fault = FAULTS;
+    while (strcmp(fault->kind, getenv("FAULT_KIND"))) fault++;
+    if (!(fault->operations & operation)) return 0;
+
+    long number = count++, first = atol(getenv("FAULT_AT"));
+    if (number < first || (number > first && !fault->is_lasting)) return 0;
+
+    int log = syscall(SYS_openat, AT_FDCWD, getenv("FAULT_SWITCH"), O_WRONLY | O_APPEND);
+    if (log < 0) return 0;
+    dprintf(log, "%s %s\n", name, path);
+    syscall(SYS_close, log);
+
+    if (!fault->error) raise(SIGKILL);
+    errno = fault->error;
+    return 1;
+}
+
+static int file_fails(const char *name, int file, int operation) {
+    char link[32], path[PATH_MAX] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    syscall(SYS_readlinkat, AT_FDCWD, link, path, sizeof path - 1);
+    return path_fails(name, path, operation);
+}
+
+// On a 64-bit system, each argument and result fits a word. The caller ignores the excess ones.
+typedef intptr_t word;
+#define WRAP(name, failure, fails)                                                  \
+    word wrap_##name(word, word, word, word, word, word) __asm__(#name);            \
+    word wrap_##name(word a, word b, word c, word d, word e, word f) {              \
+        word (*real)(word, word, word, word, word, word) = dlsym(RTLD_NEXT, #name); \
+        return (fails) ? failure : real(a, b, c, d, e, f);                          \
+    }
+#define BY_PATH(name, operation) WRAP(name, -1, path_fails(#name, (char *)a, operation))
+#define BY_FILE(name, operation) WRAP(name, -1, file_fails(#name, a, operation))
+#define OPEN(flags) ((flags) & O_CREAT || ((flags) & O_TMPFILE) == O_TMPFILE ? WRITES : READS)
+#define READ(end) ((end) > 4096 ? READS | READS_LATE : READS)
+
+BY_PATH(open, OPEN(b))
+BY_PATH(open64, OPEN(b))
+BY_PATH(stat, READS)
+BY_PATH(stat64, READS)
+BY_PATH(lstat64, READS)
+BY_PATH(mkdir, WRITES)
+BY_PATH(rename, CHANGES)
+BY_PATH(unlink, CHANGES)
+BY_FILE(fstat64, READS)
+BY_FILE(read, READ(c))
+BY_FILE(pread64, READ(c + d))
+BY_FILE(write, WRITES)
+BY_FILE(pwrite64, WRITES)
+BY_FILE(fsync, WRITES)
+BY_FILE(fdatasync, WRITES)
+BY_FILE(ftruncate64, CHANGES)
+WRAP(opendir, 0, path_fails("opendir", (char *)a, READS))
+WRAP(mmap64, -1, (int)e >= 0 && file_fails("mmap", e, MAPS | READS))
+WRAP(statx, -1, b && *(char *)b ? path_fails("statx", (char *)b, READS) : file_fails("statx", a, READS))
