@@ -28,7 +28,8 @@ pub trait KeyStore: Send + Sync {
     }
 
     /// The error, while the store is known not to work. It becomes a problem in the node's
-    /// [condition](crate::api::NodeCondition). Must not block.
+    /// [condition](crate::api::NodeCondition), and each group then has only one client's change.
+    /// Must not block.
     fn fault(&self) -> Option<String> {
         None
     }

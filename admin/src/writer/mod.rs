@@ -172,7 +172,9 @@ impl Writer {
     }
 
     fn write_group(&self, store: &dyn KeyStore) {
-        let (outdated, group) = self.queue().take_group();
+        // On a full disk, a deletion must not fail together with a change that needs room.
+        let max_changes = if store.fault().is_some() { 1 } else { MAX_CHANGES };
+        let (outdated, group) = self.queue().take_group(max_changes);
 
         // The removals come first, because all earlier changes of their keys are refused.
         let removals = outdated.iter().map(|key| (&**key, KeyWrite::Temporary));
@@ -225,11 +227,12 @@ impl Queue {
     }
 
     /// Returns the keys to remove, and the waiting changes, with `None` for an overtaken one.
-    fn take_group(&mut self) -> (BTreeSet<String>, Vec<Option<Arc<Change>>>) {
+    fn take_group(&mut self, max_changes: usize) -> (BTreeSet<String>, Vec<Option<Arc<Change>>>) {
         let unless_overtaken = |waiting: &Waiting| {
             waiting.overtaken_key.is_none().then(|| Arc::clone(&waiting.change))
         };
-        (mem::take(&mut self.outdated), self.waiting.iter().map(unless_overtaken).collect())
+        let changes = self.waiting.iter().take(max_changes).map(unless_overtaken).collect();
+        (mem::take(&mut self.outdated), changes)
     }
 
     /// Removes the oldest `count` changes, and answers their clients.

@@ -208,7 +208,7 @@ fn start_storing(
 ) -> Stored {
     let State { store, peers, .. } = state;
     tasks.spawn(state::follow_owner(Arc::clone(&store), in_effect.subscribe(), tls));
-    tasks.spawn(state::checkpoint_when_idle(Arc::clone(&store)));
+    tasks.spawn(state::keep_tidy(Arc::clone(&store)));
 
     let config = in_effect.borrow();
     let (seeds, configured) = watch::channel(config.node.seeds().to_vec());

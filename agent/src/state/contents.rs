@@ -99,12 +99,10 @@ pub(super) fn prepare(
     }
 
     let database = Database::open(folder)?;
-    if !needs_replacement {
-        let removals = dropped.into_iter().map(|row| Edit::Remove(row.kind, row.key));
-        database.commit(&Vec::from_iter(removals))?;
-    }
+    let removals = dropped.into_iter().filter(|_| !needs_replacement);
+    let removals = removals.map(|row| Edit::Remove(row.kind, row.key));
     // A killed agent may have left a commit that is not on the disk yet.
-    database.touch()?;
+    database.commit(&Vec::from_iter(removals.chain([Edit::Touch])))?;
     Ok((database, kept))
 }
 

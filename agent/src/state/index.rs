@@ -36,7 +36,7 @@ impl Index {
             match edit {
                 Edit::Put(row) => self.record(row),
                 Edit::Remove(_, key) => drop(self.stored.remove(key)),
-                Edit::RemoveAll(_) => {}
+                Edit::RemoveAll(_) | Edit::Touch => {}
             }
         }
     }

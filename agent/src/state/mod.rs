@@ -14,6 +14,7 @@ mod index;
 mod initial_keys;
 mod owner;
 mod peers;
+mod reserve;
 mod row;
 mod store;
 mod upkeep;
@@ -34,7 +35,7 @@ pub(crate) use peers::{PeerRemover, StoredPeers};
 use row::Row;
 use store::Found;
 pub(crate) use store::{Change, Store};
-pub(crate) use upkeep::{checkpoint_when_idle, follow_owner, store_at_stop};
+pub(crate) use upkeep::{follow_owner, keep_tidy, store_at_stop};
 
 use crate::config::Config;
 use crate::exit::Failure;

@@ -102,6 +102,14 @@ pub(super) enum Edit {
     Put(Row),
     Remove(Kind, String),
     RemoveAll(Kind),
+    /// Changes nothing, but its commit syncs all that the log already has.
+    Touch,
+}
+
+impl Edit {
+    pub(super) fn adds_value(&self) -> bool {
+        matches!(self, Edit::Put(Row { value: Some(_), .. }))
+    }
 }
 
 #[cfg(test)]

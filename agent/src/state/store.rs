@@ -16,6 +16,7 @@ use super::database::{self, Database};
 use super::directory::{Directory, Location};
 use super::index::{Index, Stored};
 use super::owner::{Claim, Owner};
+use super::reserve::{self, Share};
 use super::row::{Edit, Expiry, KeyValues, Kind, Row};
 
 /// A key and its new value in the configuration. `None` if it was removed there.
@@ -134,13 +135,13 @@ impl Store {
         self.write_in_background(&mut lock(&self.disk), &edits)
     }
 
-    /// See [`Database::checkpoint`]. It also repeats an undo that has failed.
-    pub(super) fn checkpoint(&self) -> io::Result<()> {
+    /// See [`Database::tidy`]. It also repeats whatever else has failed in an existing directory.
+    pub(super) fn tidy(&self) -> io::Result<()> {
         let mut disk = lock(&self.disk);
-        if disk.database.is_none() {
+        if disk.directory.is_none() || disk.is_declined {
             return Ok(());
         }
-        self.with_database(&mut disk, Database::checkpoint)
+        self.with_database(&mut disk, Database::tidy)
     }
 
     /// Makes a write that no client has asked for. With a default directory, its failure is no fault.
@@ -189,11 +190,15 @@ impl Store {
             None => Directory::lock(&self.location)?,
         };
         let directory = disk.directory.insert(directory);
-        directory.prepare()?;
+        let folder = directory.path.clone();
 
         let configured = lock(&self.index).configured.clone();
-        let (database, rows) =
-            contents::prepare(&directory.path, &disk.owner, &configured, &disk.rejected)?;
+        let (database, rows) = reserve::lend_if_needed(&folder, Share::All, || {
+            directory.prepare()?;
+            contents::prepare(&folder, &disk.owner, &configured, &disk.rejected)
+        })?;
+        // No write depends on the reserve, and the next checkpoint tries again.
+        let _ = reserve::fill(&folder);
         disk.rejected.clear();
         (disk.is_declined, disk.is_owner_written) = (false, true);
 
@@ -208,7 +213,8 @@ impl Store {
     /// Makes the writes that are still due.
     fn catch_up(&self, disk: &mut Disk, database: &Database) -> io::Result<()> {
         if let Some(directory) = disk.directory.as_ref().filter(|_| !disk.is_owner_written) {
-            disk.owner.write(&directory.path)?;
+            let folder = &directory.path;
+            reserve::lend_if_needed(folder, Share::All, || disk.owner.write(folder))?;
             disk.is_owner_written = true;
         }
 

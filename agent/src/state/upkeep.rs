@@ -19,6 +19,9 @@ use crate::config::Config;
 
 /// The store is idle after this long without a write.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
+/// Under steady writes, the database is tidied after this long.
+const MAX_TIDY_DELAY: Duration = Duration::from_secs(4);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A key with less time left is probably renewed by a program that may not survive the restart.
 const MIN_STORED_TTL: Duration = Duration::from_mins(5);
 /// How long the disk may delay the stop.
@@ -63,13 +66,23 @@ pub(crate) async fn follow_owner(
     }
 }
 
-pub(crate) async fn checkpoint_when_idle(store: Arc<Store>) {
+/// Tidies the database soon after each write, until that succeeds.
+pub(crate) async fn keep_tidy(store: Arc<Store>) {
+    let written = || store.has_written.notified();
     loop {
-        store.has_written.notified().await;
-        while timeout(IDLE_AFTER, store.has_written.notified()).await.is_ok() {}
+        written().await;
 
-        // After a failure, the commits are still in the log.
-        let _ = on_disk(&store, "tidying the state folder", Store::checkpoint).await;
+        let mut retry_in = IDLE_AFTER;
+        loop {
+            let idle = async { while timeout(IDLE_AFTER, written()).await.is_ok() {} };
+            let _ = timeout(MAX_TIDY_DELAY, idle).await;
+            if on_disk(&store, "tidying the state folder", Store::tidy).await.is_ok() {
+                break;
+            }
+
+            let _ = timeout(retry_in, written()).await;
+            retry_in = MAX_RETRY_INTERVAL.min(2 * retry_in);
+        }
     }
 }
 
@@ -93,6 +106,6 @@ pub(crate) async fn store_at_stop(store: &Arc<Store>, node: &ChitchatHandle, adm
     }
 
     // After a failure, the commits are still in the log.
-    let checkpoint = on_disk(store, "tidying the state folder", Store::checkpoint);
+    let checkpoint = on_disk(store, "tidying the state folder", Store::tidy);
     let _ = tokio::time::timeout_at(deadline, checkpoint).await;
 }

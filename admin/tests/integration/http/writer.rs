@@ -22,6 +22,7 @@ struct Store {
     groups: UnboundedSender<Vec<String>>,
     outcomes: Mutex<mpsc::Receiver<io::Result<()>>>,
     accepted: Mutex<Vec<bool>>,
+    fault: Mutex<Option<String>>,
 }
 
 impl KeyStore for Store {
@@ -41,6 +42,10 @@ impl KeyStore for Store {
     fn is_affected_by(&self, key: &str, write: KeyWrite<'_>) -> bool {
         key == "stored" || write != KeyWrite::Temporary
     }
+
+    fn fault(&self) -> Option<String> {
+        self.fault.lock().expect("a lock").clone()
+    }
 }
 
 struct Setup {
@@ -59,6 +64,7 @@ impl Setup {
             groups: report,
             outcomes: decided.into(),
             accepted: Mutex::default(),
+            fault: Mutex::default(),
         });
         let app = Admin::new(node.clone(), Some(store.clone())).control_router(Access::default());
         Setup { node, app, store, groups, outcomes }
@@ -144,6 +150,20 @@ async fn a_failed_commit_fails_every_change_of_its_group() {
         assert_eq!(response.await, StatusCode::INSUFFICIENT_STORAGE);
     }
     assert_eq!(["first", "k", "l"].map(|key| setup.node.get(key).is_some()), [true, false, false]);
+}
+
+#[tokio::test]
+async fn while_the_store_has_a_fault_a_deletion_does_not_fail_with_other_changes() {
+    let mut setup = Setup::new().await;
+    setup.stall().await;
+    *setup.store.fault.lock().expect("a lock") = Some("no room".to_owned());
+    let [set, delete] = ["PUT /v1/keys/k 1", "DELETE /v1/keys/first"].map(|it| setup.send(it));
+
+    setup.commit();
+    setup.fail();
+    setup.commit();
+
+    assert_eq!([set.await, delete.await], [StatusCode::INSUFFICIENT_STORAGE, StatusCode::OK]);
 }
 
 #[tokio::test]

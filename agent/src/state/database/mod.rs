@@ -5,6 +5,7 @@
 
 mod read;
 mod replace;
+mod space;
 mod write;
 
 use std::io::{self, ErrorKind};
@@ -13,6 +14,9 @@ use std::path::Path;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::config::DbConfig;
+use rusqlite::ffi::{
+    SQLITE_FULL, SQLITE_IOERR_FSYNC, SQLITE_IOERR_SHMMAP, SQLITE_IOERR_SHMSIZE, SQLITE_IOERR_WRITE,
+};
 use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
 pub(super) use self::read::{Scan, read};
@@ -39,6 +43,9 @@ const PUT: &str = "INSERT INTO entries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) ON CO
 /// The node has all values in memory, so a cache of 256 KiB is enough.
 const SETTINGS: &str = "PRAGMA cache_size = -256; PRAGMA temp_store = MEMORY";
 
+/// The `application_id` of a database whose unused space has no former values.
+const ERASED: u64 = 1;
+
 /// Whether a file belongs to the database.
 pub(super) fn is_part(name: &str) -> bool {
     name == REPLACEMENT
@@ -52,11 +59,15 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
 }
 
 fn convert(error: rusqlite::Error) -> io::Error {
-    let kind = match error.sqlite_error_code() {
+    let kind = match error.sqlite_error().map(|error| (error.code, error.extended_code.get())) {
         // The statements are fixed, so the generic error means that the schema is not ours.
-        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase | ErrorCode::Unknown) | None => {
-            ErrorKind::InvalidData
+        Some((ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase | ErrorCode::Unknown, _))
+        | None => ErrorKind::InvalidData,
+        // These hide their cause, which can be a quota, or a share that only reports it on a sync.
+        Some((_, SQLITE_FULL | SQLITE_IOERR_WRITE | SQLITE_IOERR_FSYNC | SQLITE_IOERR_SHMSIZE)) => {
+            ErrorKind::StorageFull
         }
+        Some((_, SQLITE_IOERR_SHMMAP)) => ErrorKind::Unsupported,
         Some(_) => ErrorKind::Other,
     };
     io::Error::new(kind, error.to_string())

@@ -9,7 +9,7 @@ use std::{fs, io};
 use rusqlite::OpenFlags;
 
 use super::{
-    DRAFT, Database, FILE, LOG, LOG_INDEX, REPLACEMENT, SCHEMA, SETTINGS, connect, convert,
+    DRAFT, Database, ERASED, FILE, LOG, LOG_INDEX, REPLACEMENT, SCHEMA, SETTINGS, connect, convert,
     has_logged_commits, is_damage, put, read,
 };
 use crate::state::files::{self, VERSION, unless_missing, with_suffix};
@@ -33,8 +33,9 @@ fn write_draft(draft: &Path, rows: &[Row]) -> io::Result<()> {
     let connection = connect(draft, "", OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let fill = || {
         connection.execute_batch(&format!(
-            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {SETTINGS}; BEGIN; {SCHEMA}; \
-             PRAGMA user_version = {VERSION}"
+            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA secure_delete = ON; \
+             {SETTINGS}; BEGIN; {SCHEMA}; PRAGMA user_version = {VERSION}; \
+             PRAGMA application_id = {ERASED}"
         ))?;
         rows.iter().try_for_each(|row| put(&connection, row))?;
         connection.execute_batch("COMMIT; PRAGMA journal_mode = WAL")

@@ -31,6 +31,15 @@ pub(crate) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.flat_map(read).collect()
 }
 
+/// Whether any file in a directory, or below it, contains this text.
+pub(crate) fn has_text(folder: &Path, text: &str) -> bool {
+    files(folder).values().any(|content| String::from_utf8_lossy(content).contains(text))
+}
+
+pub(crate) fn has_empty_log(state: &Path) -> bool {
+    state.join("state.db-wal").metadata().is_ok_and(|log| log.len() == 0)
+}
+
 /// Whether a running agent has stored a peer with this text in its addresses. `None` if its database
 /// cannot be read yet.
 pub(crate) fn has_peer(state: &Path, text: &str) -> Option<bool> {
