@@ -1,6 +1,7 @@
 //! The interface for keeping keys over restarts.
 
 use std::io;
+use std::time::Duration;
 
 /// Stores the keys that clients of a [control router](crate::Admin::control_router) write.
 pub trait KeyStore: Send + Sync {
@@ -26,6 +27,13 @@ pub trait KeyStore: Send + Sync {
     fn is_affected_by(&self, _key: &str, _write: KeyWrite<'_>) -> bool {
         true
     }
+
+    /// Reports each change of a key, in order, as soon as the node has applied it. Must not block.
+    ///
+    /// `expiring` has the key's value and time to live if it is worth storing in the background: it
+    /// was set for at least a minute or deleted with a delay, and is not held. Otherwise, any such
+    /// value from an earlier call is outdated.
+    fn record_change(&self, _key: &str, _expiring: Option<(&str, Duration)>) {}
 
     /// The error, while the store is known not to work. It becomes a problem in the node's
     /// [condition](crate::api::NodeCondition), and each group then has only one client's change.

@@ -265,11 +265,6 @@ impl Leases {
         check_free(&self.lock(), keys)
     }
 
-    /// Whether the key has a lease, even an overdue one.
-    pub(crate) fn has_holder(&self, key: &str) -> bool {
-        of_key(&self.lock(), key).next().is_some()
-    }
-
     /// Gives the key the value of its leading lease, or deletes it if it has none.
     fn follow_leader(
         &self,

@@ -59,10 +59,9 @@ pub mod __internal {
         Ok(())
     }
 
-    /// Whether a client such as `chitchat hold` provides the key.
-    #[must_use]
-    pub fn has_holder(admin: &crate::Admin, key: &str) -> bool {
-        admin.0.leases.has_holder(key)
+    /// Blocks until the store has tried to write all waiting changes, including those of holders.
+    pub fn flush(admin: &crate::Admin) {
+        admin.0.writer.wait_for_removals();
     }
 }
 

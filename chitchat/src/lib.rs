@@ -265,7 +265,7 @@ pub mod __internal {
     pub use crate::driver::address_checks::address_warnings;
     pub use crate::handle::deferred::{set_deferred_writer, write_deferred};
     pub use crate::handle::discovery::has_untrusted_member_at;
-    pub use crate::handle::own_keys::{check_entry, expiring_keys};
+    pub use crate::handle::own_keys::check_entry;
     pub use crate::handle::seeds::{
         LookupTrouble, has_only_remembered_seeds, lookup_troubles, mark_remembered_seeds,
         remembered_seeds, silent_seeds,

@@ -6,7 +6,10 @@ use std::time::Duration;
 use chitchat::__internal::check_entry;
 use chitchat::{Batch, ChitchatHandle, Error};
 
-use crate::key_store::KeyWrite;
+use crate::key_store::{KeyStore, KeyWrite};
+
+/// A key with less time to live is probably renewed by a program that may not survive a restart.
+const MIN_STORED_TTL: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(crate) struct Change {
@@ -76,6 +79,21 @@ impl Change {
             (None, None) => node.delete(key),
         }?;
         Ok(Applied { count: version.is_some().into(), version })
+    }
+
+    /// Tells the store that the node has applied this change.
+    pub(super) fn report(&self, node: &ChitchatHandle, store: &dyn KeyStore) {
+        for (key, value) in &self.values {
+            match (value, self.ttl) {
+                (Some(value), Some(ttl)) if ttl >= MIN_STORED_TTL => {
+                    store.record_change(key, Some((value, ttl)));
+                }
+                (None, Some(ttl)) if self.is_single => {
+                    store.record_change(key, node.get(key).as_deref().map(|value| (value, ttl)));
+                }
+                _ => store.record_change(key, None),
+            }
+        }
     }
 
     fn to_batch(&self) -> Batch {

@@ -101,6 +101,9 @@ impl Writer {
 
         let mut has_removal = false;
         for &key in keys {
+            if let Some(store) = &self.store {
+                store.record_change(key, None);
+            }
             if self.needs_order(&queue, key, KeyWrite::Temporary) {
                 queue.mark_overtaken(key);
                 has_removal = true;
@@ -127,7 +130,11 @@ impl Writer {
     }
 
     fn apply(&self, change: &Change) -> Answer {
-        Ok(self.leases.unless_held(change.keys(), || change.apply(&self.node))?)
+        let applied = self.leases.unless_held(change.keys(), || change.apply(&self.node))?;
+        if let Some(store) = &self.store {
+            change.report(&self.node, &**store);
+        }
+        Ok(applied)
     }
 
     fn enqueue(

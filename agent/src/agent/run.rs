@@ -209,6 +209,7 @@ fn start_storing(
     let State { store, peers, .. } = state;
     tasks.spawn(state::follow_owner(Arc::clone(&store), in_effect.subscribe(), tls));
     tasks.spawn(state::keep_tidy(Arc::clone(&store)));
+    tasks.spawn(state::store_expiring(Arc::clone(&store)));
 
     let config = in_effect.borrow();
     let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
@@ -368,7 +369,7 @@ impl Running {
         let Reloader { stored, admin, .. } = &*self.reloader;
         let store = async {
             if let Some(Stored { store, .. }) = stored {
-                state::store_at_stop(store, &self.node, admin).await;
+                state::store_at_stop(store, admin).await;
             }
         };
         // The first poll of the former makes the node refuse further writes.

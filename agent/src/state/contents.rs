@@ -61,8 +61,8 @@ impl Contents {
 
 /// Makes a locked directory this node's, with a sound database. Returns that, and its rows.
 ///
-/// It drops the rows that are outdated, and those that return only once. The values of the `rejected`
-/// keys stay in the files that are set aside.
+/// It drops the rows that are outdated. The values of the `rejected` keys stay in the files that are
+/// set aside.
 pub(super) fn prepare(
     folder: &Path,
     own: &Owner,
@@ -74,12 +74,11 @@ pub(super) fn prepare(
     let Contents { rows, damage, source } = Contents::read(&claim, None)?;
 
     let is_rejected =
-        |row: &Row| row.kind == Kind::Key && row.value.is_some() && rejected.contains(&row.key);
+        |row: &Row| row.kind != Kind::Peer && row.value.is_some() && rejected.contains(&row.key);
     let needs_replacement =
         source != Source::Database || !damage.is_empty() || rows.iter().any(is_rejected);
-    let (kept, dropped): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| {
-        row.kind != Kind::Expiring && row.is_current(configured) && !is_rejected(row)
-    });
+    let (kept, dropped): (Vec<_>, Vec<_>) =
+        rows.into_iter().partition(|row| row.is_current(configured) && !is_rejected(row));
 
     if source == Source::Format1 {
         format_1::clear_archive(folder)?;

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use chitchat_admin::KeyWrite;
 
+use super::expiring::Expiring;
 use super::row::{Edit, KeyValues, Kind, Row};
 
 #[derive(Default)]
 pub(super) struct Index {
     pub(super) configured: KeyValues,
-    /// The keys that have a row.
+    /// The keys that have a row of [`Kind::Key`].
     pub(super) stored: HashMap<String, Stored>,
+    pub(super) expiring: Expiring,
     /// The error of the last attempt to write.
     pub(super) fault: Option<String>,
 }
@@ -24,10 +26,22 @@ pub(super) enum Stored {
 }
 
 impl Index {
-    pub(super) fn record(&mut self, row: &Row) {
-        if row.kind != Kind::Peer {
-            let stored = if self.is_deletion(row) { Stored::Deletion } else { Stored::Replaceable };
-            self.stored.insert(row.key.clone(), stored);
+    /// Replaces all that is known about the rows.
+    pub(super) fn reset(&mut self, rows: &[Row]) {
+        self.stored.clear();
+        self.expiring.clear_rows();
+        rows.iter().for_each(|row| self.record(row));
+    }
+
+    fn record(&mut self, row: &Row) {
+        match row.kind {
+            Kind::Key => {
+                let stored =
+                    if self.is_deletion(row) { Stored::Deletion } else { Stored::Replaceable };
+                self.stored.insert(row.key.clone(), stored);
+            }
+            Kind::Expiring => self.expiring.record(row, row.is_current(&self.configured)),
+            Kind::Peer => {}
         }
     }
 
@@ -35,9 +49,23 @@ impl Index {
         for edit in edits {
             match edit {
                 Edit::Put(row) => self.record(row),
-                Edit::Remove(_, key) => drop(self.stored.remove(key)),
-                Edit::RemoveAll(_) | Edit::Touch => {}
+                Edit::Remove(Kind::Key, key) => drop(self.stored.remove(key)),
+                Edit::Remove(Kind::Expiring, key) => self.expiring.record_removal(key),
+                Edit::Remove(Kind::Peer, _) | Edit::RemoveAll(_) | Edit::Touch => {}
             }
+        }
+    }
+
+    /// Whether a write has to be committed before it is applied.
+    pub(super) fn needs_commit(&self, key: &str, write: KeyWrite<'_>) -> bool {
+        match write {
+            KeyWrite::Set(_) => true,
+            KeyWrite::Delete => {
+                self.stored.contains_key(key)
+                    || self.configured.contains_key(key)
+                    || self.expiring.has_row(key)
+            }
+            KeyWrite::Temporary => self.stored.get(key).is_some_and(|it| *it != Stored::Deletion),
         }
     }
 
@@ -47,6 +75,15 @@ impl Index {
 
     pub(super) fn row(&self, kind: Kind, key: &str, value: Option<String>) -> Row {
         Row { configured: self.configured.get(key).cloned(), ..Row::new(kind, key, value) }
+    }
+
+    /// Returns the keys whose rows of [`Kind::Expiring`] must not outlast the commit of `writes`.
+    pub(super) fn ended_expiring<'a>(
+        &self,
+        writes: &[(&'a str, KeyWrite<'_>)],
+    ) -> BTreeSet<&'a str> {
+        let lasting = writes.iter().filter(|(_, write)| *write != KeyWrite::Temporary);
+        lasting.map(|(key, _)| *key).filter(|key| self.expiring.has_row(key)).collect()
     }
 
     /// Returns the edits that give `keys` the effect of `writes` on their `previous` rows.

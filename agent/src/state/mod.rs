@@ -8,6 +8,7 @@ mod check;
 mod contents;
 mod database;
 mod directory;
+mod expiring;
 mod files;
 mod format_1;
 mod index;
@@ -35,7 +36,7 @@ pub(crate) use peers::{PeerRemover, StoredPeers};
 use row::Row;
 use store::Found;
 pub(crate) use store::{Change, Store};
-pub(crate) use upkeep::{follow_owner, keep_tidy, store_at_stop};
+pub(crate) use upkeep::{follow_owner, keep_tidy, store_at_stop, store_expiring};
 
 use crate::config::Config;
 use crate::exit::Failure;

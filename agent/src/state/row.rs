@@ -9,7 +9,7 @@ pub(super) type KeyValues = BTreeMap<String, String>;
 pub(super) enum Kind {
     /// A value without a time to live, or the deletion of a configured key.
     Key,
-    /// A value with a time to live, from the last orderly stop.
+    /// A value with a time to live.
     Expiring,
     /// A node id, with a JSON list of addresses as its value.
     Peer,

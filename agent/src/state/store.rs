@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use chitchat_admin::{KeyStore, KeyWrite};
 use tokio::sync::Notify;
@@ -29,6 +29,8 @@ pub(crate) struct Store {
     /// Never locked while the disk is used.
     index: Mutex<Index>,
     pub(super) has_written: Notify,
+    /// The rows of keys with a time to live may have to change.
+    pub(super) has_expiring: Notify,
 }
 
 struct Disk {
@@ -61,9 +63,7 @@ impl Store {
         Found { directory, is_declined, rows }: Found<'_>,
     ) -> Store {
         let mut index = Index { configured, ..Index::default() };
-        for row in rows {
-            index.record(row);
-        }
+        index.reset(rows);
 
         let disk = Disk {
             database: None,
@@ -74,7 +74,8 @@ impl Store {
             rejected: BTreeSet::new(),
             undo: Vec::new(),
         };
-        Store { location, disk: disk.into(), index: index.into(), has_written: Notify::new() }
+        let (has_written, has_expiring) = (Notify::new(), Notify::new());
+        Store { location, disk: disk.into(), index: index.into(), has_written, has_expiring }
     }
 
     /// Has the values of these keys set aside before the first write.
@@ -124,15 +125,26 @@ impl Store {
         self.write_in_background(&mut lock(&self.disk), &Vec::from_iter(edits))
     }
 
-    /// Stores keys with the time that they have left, for the next start.
-    pub(super) fn set_expiring(&self, keys: Vec<(String, String, Duration)>) -> io::Result<()> {
-        let now = SystemTime::now();
-        let edit = |(key, value, ttl): (String, String, Duration)| {
-            let row = lock(&self.index).row(Kind::Expiring, &key, Some(value));
-            Edit::Put(Row { expiry: Some(Expiry::new(ttl, now)), ..row })
-        };
-        let edits: Vec<_> = keys.into_iter().map(edit).collect();
-        self.write_in_background(&mut lock(&self.disk), &edits)
+    /// Updates the rows of keys with a time to live.
+    pub(super) fn write_expiring(&self) -> io::Result<()> {
+        let mut disk = lock(&self.disk);
+        let edits = lock(&self.index).expiring.edits();
+
+        // On a full disk, the removals must not fail together with the values.
+        let (values, removals): (Vec<_>, Vec<_>) = edits.into_iter().partition(Edit::adds_value);
+        for edits in [removals, values].iter().filter(|edits| !edits.is_empty()) {
+            self.write_in_background(&mut disk, edits)?;
+            lock(&self.index).record_edits(edits);
+        }
+        Ok(())
+    }
+
+    pub(super) fn unwritten_expiring(&self) -> usize {
+        lock(&self.index).expiring.unwritten_count()
+    }
+
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
+        lock(&self.index).expiring.next_deadline()
     }
 
     /// See [`Database::tidy`]. It also repeats whatever else has failed in an existing directory.
@@ -202,11 +214,8 @@ impl Store {
         disk.rejected.clear();
         (disk.is_declined, disk.is_owner_written) = (false, true);
 
-        let mut index = lock(&self.index);
-        index.stored.clear();
-        for row in &rows {
-            index.record(row);
-        }
+        lock(&self.index).reset(&rows);
+        self.has_expiring.notify_one();
         Ok(database)
     }
 
@@ -227,32 +236,43 @@ impl Store {
 
     fn write_group(
         &self,
+        disk: &mut Disk,
         writes: &[(&str, KeyWrite<'_>)],
         apply: &mut dyn FnMut() -> Vec<bool>,
     ) -> io::Result<()> {
-        let mut disk = lock(&self.disk);
         let keys: BTreeSet<&str> = writes.iter().map(|(key, _)| *key).collect();
-        let previous = self.with_database(&mut disk, |database| {
-            let previous = database.key_rows(keys.iter().copied())?;
-            let edits = lock(&self.index).edits(&keys, &previous, writes.iter());
+        let (previous, expiring, edits) = self.with_database(disk, |database| {
+            let previous = database.rows(Kind::Key, &keys)?;
+            let ended = lock(&self.index).ended_expiring(writes);
+            let expiring = database.rows(Kind::Expiring, &ended)?;
+
+            let mut edits = lock(&self.index).edits(&keys, &previous, writes.iter());
+            edits.extend(ended.iter().map(|&key| Edit::Remove(Kind::Expiring, key.to_owned())));
             database.commit(&edits)?;
-            lock(&self.index).record_edits(&edits);
-            Ok(previous)
+            Ok((previous, expiring, edits))
         })?;
 
+        // Meanwhile, the writer makes other changes of these keys wait, whatever the index says.
         let accepted = apply();
+        let mut index = lock(&self.index);
         if !accepted.contains(&false) {
+            index.record_edits(&edits);
             return Ok(());
         }
 
         let kept =
             writes.iter().zip(accepted).filter_map(|(write, is_kept)| is_kept.then_some(write));
-        let mut index = lock(&self.index);
-        disk.undo = index.edits(&keys, &previous, kept);
+        let kept: Vec<_> = kept.copied().collect();
+        let ended = index.ended_expiring(&kept);
+        disk.undo = index.edits(&keys, &previous, kept.iter());
+        disk.undo.extend(expiring.into_iter().map(|(key, row)| match ended.contains(key) {
+            true => Edit::Remove(Kind::Expiring, row.key),
+            false => Edit::Put(row),
+        }));
         // Until the undo has succeeded, no change of these keys may skip the disk.
         index.stored.extend(keys.iter().map(|&key| (key.to_owned(), Stored::Replaceable)));
         drop(index);
-        self.with_database(&mut disk, |_| Ok(()))
+        self.with_database(disk, |_| Ok(()))
     }
 }
 
@@ -262,7 +282,14 @@ impl KeyStore for Store {
         writes: &[(&str, KeyWrite<'_>)],
         apply: &mut dyn FnMut() -> Vec<bool>,
     ) -> io::Result<()> {
-        self.record_fault(self.write_group(writes, apply)).map_err(|error| {
+        // Any write in the background has finished now, so the index is exact.
+        let mut disk = lock(&self.disk);
+        if !writes.iter().any(|&(key, write)| lock(&self.index).needs_commit(key, write)) {
+            apply();
+            return Ok(());
+        }
+
+        self.record_fault(self.write_group(&mut disk, writes, apply)).map_err(|error| {
             io::Error::other(format!(
                 "{}, so no key is changed; check its free space and permissions, or set `state_dir` \
                  to another directory or to /dev/null. A key that is not stored yet can still be \
@@ -274,12 +301,20 @@ impl KeyStore for Store {
 
     fn is_affected_by(&self, key: &str, write: KeyWrite<'_>) -> bool {
         let index = lock(&self.index);
-        match write {
-            KeyWrite::Set(_) => true,
-            KeyWrite::Delete => {
-                index.stored.contains_key(key) || index.configured.contains_key(key)
-            }
-            KeyWrite::Temporary => index.stored.get(key) == Some(&Stored::Replaceable),
+        let may_follow_row = write == KeyWrite::Delete && index.expiring.may_have_row(key);
+        may_follow_row || index.needs_commit(key, write)
+    }
+
+    fn record_change(&self, key: &str, expiring: Option<(&str, Duration)>) {
+        let mut index = lock(&self.index);
+        let row = expiring.map(|(value, ttl)| Row {
+            expiry: Some(Expiry::new(ttl, SystemTime::now())),
+            ..index.row(Kind::Expiring, key, Some(value.to_owned()))
+        });
+
+        let needs_write = index.expiring.change(key, row);
+        if needs_write {
+            self.has_expiring.notify_one();
         }
     }
 

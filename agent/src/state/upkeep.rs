@@ -1,17 +1,16 @@
-//! The writes that no client asks for: after the start, after a reload, when idle, and at the stop.
+//! The writes that no client asks for: after the start, after a reload or a change, and at the stop.
 
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::{expiring_keys, run_blocking, warn_if_hung};
-use chitchat::ChitchatHandle;
+use chitchat::__internal::{run_blocking, warn_if_hung};
 use chitchat::tls::NodeTls;
-use chitchat_admin::__internal::has_holder;
+use chitchat_admin::__internal::flush;
 use chitchat_admin::Admin;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::owner::Owner;
 use super::store::Store;
@@ -22,8 +21,9 @@ const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// Under steady writes, the database is tidied after this long.
 const MAX_TIDY_DELAY: Duration = Duration::from_secs(4);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// A key with less time left is probably renewed by a program that may not survive the restart.
-const MIN_STORED_TTL: Duration = Duration::from_mins(5);
+/// Minimum time between two writes of keys with a time to live, and the time until a retry.
+const EXPIRING_PAUSE: Duration = Duration::from_millis(500);
+const EXPIRING_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the disk may delay the stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -86,26 +86,48 @@ pub(crate) async fn keep_tidy(store: Arc<Store>) {
     }
 }
 
-/// Stores the keys that have a long time to live. Call it once the node accepts no more writes.
-pub(crate) async fn store_at_stop(store: &Arc<Store>, node: &ChitchatHandle, admin: &Admin) {
-    let mut keys = expiring_keys(node);
-    keys.retain(|(key, _, ttl)| *ttl >= MIN_STORED_TTL && !has_holder(admin, key));
-    let count = keys.len();
-
-    let stop = async {
-        if count > 0 {
-            on_disk(store, "storing keys", |store| store.set_expiring(keys)).await?;
+/// Stores the keys with a time to live as they change, and removes them when they expire.
+pub(crate) async fn store_expiring(store: Arc<Store>) {
+    let mut is_failing = false;
+    loop {
+        let due = match is_failing {
+            true => Some(Instant::now() + EXPIRING_RETRY_INTERVAL),
+            false => store.next_expiry().map(Instant::from_std),
+        };
+        let changed = store.has_expiring.notified();
+        match due {
+            Some(due) => drop(timeout_at(due, changed).await),
+            None => changed.await,
         }
-        Ok(())
-    };
-    let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
-    let stored = tokio::time::timeout_at(deadline, stop).await;
-    if let Err(error) = stored.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        let reason = store.location.describe(&error);
-        tracing::warn!(count, reason, "keys with a time to live may not survive the restart");
+
+        let written = on_disk(&store, "storing keys", Store::write_expiring).await;
+        if let (Err(error), false) = (&written, is_failing) {
+            warn_of_expiring(&store, error);
+        }
+        is_failing = written.is_err();
+        sleep(EXPIRING_PAUSE).await;
+    }
+}
+
+/// Completes the writes in the background. Call it once the node accepts no more writes.
+pub(crate) async fn store_at_stop(store: &Arc<Store>, admin: &Admin) {
+    let (admin, deadline) = (admin.clone(), Instant::now() + STOP_TIMEOUT);
+    let written = on_disk(store, "storing keys", move |store| {
+        flush(&admin);
+        store.write_expiring()
+    });
+    let written = timeout_at(deadline, written).await;
+    if let Err(error) = written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        warn_of_expiring(store, &error);
     }
 
     // After a failure, the commits are still in the log.
-    let checkpoint = on_disk(store, "tidying the state folder", Store::tidy);
-    let _ = tokio::time::timeout_at(deadline, checkpoint).await;
+    let _ = timeout_at(deadline, on_disk(store, "tidying the state folder", Store::tidy)).await;
+}
+
+fn warn_of_expiring(store: &Store, error: &io::Error) {
+    let (count, reason) = (store.unwritten_expiring(), store.location.describe(error));
+    if count > 0 {
+        tracing::warn!(count, reason, "keys with a time to live may not survive the restart");
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -22,6 +23,7 @@ struct Store {
     groups: UnboundedSender<Vec<String>>,
     outcomes: Mutex<mpsc::Receiver<io::Result<()>>>,
     accepted: Mutex<Vec<bool>>,
+    changes: Mutex<Vec<String>>,
     fault: Mutex<Option<String>>,
 }
 
@@ -41,6 +43,10 @@ impl KeyStore for Store {
 
     fn is_affected_by(&self, key: &str, write: KeyWrite<'_>) -> bool {
         key == "stored" || write != KeyWrite::Temporary
+    }
+
+    fn record_change(&self, key: &str, expiring: Option<(&str, Duration)>) {
+        self.changes.lock().expect("a lock").push(format!("{key}: {expiring:?}"));
     }
 
     fn fault(&self) -> Option<String> {
@@ -64,6 +70,7 @@ impl Setup {
             groups: report,
             outcomes: decided.into(),
             accepted: Mutex::default(),
+            changes: Mutex::default(),
             fault: Mutex::default(),
         });
         let app = Admin::new(node.clone(), Some(store.clone())).control_router(Access::default());
@@ -261,4 +268,20 @@ async fn a_holders_value_without_an_intent_is_rejected() {
     let put = setup.send_with(Request::builder().header(HOLDER, "1"), "PUT /v1/keys/k?ttl=1h v");
 
     assert_eq!((put.await, setup.node.get("k")), (StatusCode::BAD_REQUEST, None));
+}
+
+#[tokio::test]
+async fn the_store_learns_which_times_to_live_are_worth_storing() {
+    let setup = Setup::new().await;
+    setup.commit();
+
+    for request in
+        ["PUT /v1/keys/k?ttl=59s a", "PUT /v1/keys/k?ttl=1m b", "DELETE /v1/keys/k?ttl=9s"]
+    {
+        assert_eq!(setup.send(request).await, StatusCode::OK);
+    }
+    setup.hold("k").await;
+
+    let changes = setup.store.changes.lock().expect("a lock");
+    assert_eq!(*changes, ["k: None", r#"k: Some(("b", 60s))"#, r#"k: Some(("b", 9s))"#, "k: None"]);
 }

@@ -1,6 +1,6 @@
 //! The connection through which the agent changes the database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
@@ -75,19 +75,24 @@ impl Database {
         })
     }
 
-    /// Returns the rows of [`Kind::Key`] that exist for these keys.
-    pub(in crate::state) fn key_rows<'a>(
+    /// Returns the rows that exist for these keys.
+    pub(in crate::state) fn rows<'a>(
         &self,
-        keys: impl IntoIterator<Item = &'a str>,
+        kind: Kind,
+        keys: &BTreeSet<&'a str>,
     ) -> io::Result<BTreeMap<&'a str, Row>> {
+        if keys.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
         let read = || {
             let _snapshot = self.connection.unchecked_transaction()?;
             let query = format!("{SELECT} WHERE kind = ?1 AND key = ?2");
             let mut statement = self.connection.prepare_cached(&query)?;
 
             let mut rows = BTreeMap::new();
-            for key in keys {
-                let found = statement.query_row([Kind::Key.name(), key], |it| Ok(decode(it)));
+            for &key in keys {
+                let found = statement.query_row([kind.name(), key], |it| Ok(decode(it)));
                 rows.extend(found.optional()?.flatten().map(|row| (key, row)));
             }
             Ok(rows)

@@ -73,7 +73,7 @@ fn nothing_is_created_before_the_first_persistent_write() {
     let agent = start(home.path(), &["--key=role=web"]);
 
     for change in
-        ["set lease 1 --ttl 1h", "delete lease", "set role db --ttl 1h", "hold role v -- true"]
+        ["set lease 1 --ttl 59s", "delete lease", "set role db --ttl 59s", "hold role v -- true"]
     {
         let socket = agent.socket();
         assert_stored(&run(chitchat(change.split(' ')).env("CHITCHAT_ADMIN_SOCKET", socket)));
@@ -198,7 +198,7 @@ fn without_a_usable_home_a_change_fails_until_it_can_be_stored() {
     for change in ["set drain yes", "set one=1 two=2", "delete role"] {
         assert_refused(agent.run(&change.split(' ').collect::<Vec<_>>()), ".local/state");
     }
-    assert_stored(&agent.run(&["set", "two", "3", "--ttl=1h"]));
+    assert_stored(&agent.run(&["set", "two", "3", "--ttl=59s"]));
     assert_eq!(agent.keys_of("a"), json!({"role": "web", "two": "3"}));
     assert_eq!(agent.get("/ready"), "ready: the state folder cannot be written\n");
 

@@ -2,6 +2,7 @@
 
 mod default_state;
 mod durability;
+mod expiring;
 mod faults;
 mod faulty_disk;
 mod injection;

@@ -79,9 +79,7 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
         "set gone 1",
         "delete gone",
         "set lease 1",
-        "set lease 2 --ttl 1h",
-        "set later 1",
-        "delete later --ttl 1h",
+        "set lease 2 --ttl 30s",
     ] {
         agent.run(&change.split(' ').collect::<Vec<_>>()).success();
     }
@@ -104,13 +102,6 @@ fn an_agent_that_restarts_without_its_seed_has_its_peers_and_keys_again() {
     assert_eq!(keys(&peer), keys(&agent));
     block_until("the peer is no longer a seed", || !agent.get("/v1/seeds").contains(peer.addr()));
     agent.until_alive(2);
-}
-
-#[test]
-fn keys_with_a_time_to_live_do_not_survive_a_kill() {
-    let folder = crate::short_folder();
-    start(folder.path(), &[]).run(&["set", "zone=a", "tier=b", "--ttl=1h"]).success();
-    assert_eq!(keys(&start(folder.path(), &[])), json!({}));
 }
 
 #[test]
@@ -143,13 +134,13 @@ fn a_deletion_lasts_until_the_key_is_set_or_changes_in_the_configuration() {
     let mut agent = start(state, &args);
     for change in [
         "delete one",
-        "set lease=1 --ttl 1h --delete batch",
+        "set lease=1 --ttl 30s --delete batch",
         "set stored new",
         "delete stored",
-        "delete delayed --ttl 1h",
+        "delete delayed --ttl 1ms",
         "delete set leased edited reloaded",
         "set set new",
-        "set leased new --ttl 1h",
+        "set leased new --ttl 30s",
     ] {
         agent.run(&change.split(' ').collect::<Vec<_>>()).success();
     }
@@ -174,36 +165,12 @@ fn a_configured_key_returns_after_a_time_to_live_or_a_hold() {
     let folder = crate::short_folder();
     let args = ["--key=leased=old", "--key=held=old"];
     let agent = start(folder.path(), &args);
-    agent.run(&["set", "leased", "new", "--ttl=1h"]).success();
+    agent.run(&["set", "leased", "new", "--ttl=30s"]).success();
     let mut hold = chitchat(["hold", "held", "new", "--", "true"]);
     run(hold.env("CHITCHAT_ADMIN_SOCKET", agent.socket())).success();
     drop(agent);
 
     assert_eq!(keys(&start(folder.path(), &args)), json!({"leased": "old", "held": "old"}));
-}
-
-#[test]
-fn an_orderly_stop_keeps_long_lived_keys_once_unless_they_are_held() {
-    let folder = crate::short_folder();
-    let args = ["--key=drain=no"];
-    let agent = start(folder.path(), &args);
-    agent.run(&["set", "drain", "yes", "--ttl=2h"]).success();
-    agent.run(&["set", "brief", "1", "--ttl=4min"]).success();
-    let mut hold = chitchat(["hold", "--ttl=1h", "held", "1", "--", "sleep", "600"]);
-    let _hold = Running::start(hold.env("CHITCHAT_ADMIN_SOCKET", agent.socket()));
-    block_until("the key is held", || keys(&agent)["held"] == "1");
-    stop(agent);
-
-    let agent = start(folder.path(), &args);
-    assert_eq!(keys(&agent), json!({"drain": "yes"}));
-    // It still has its time to live, or this stop would not store it again.
-    stop(agent);
-    let agent = start(folder.path(), &args);
-    assert_eq!(keys(&agent), json!({"drain": "yes"}));
-
-    agent.run(&["set", "zone", "a"]).success();
-    drop(agent);
-    assert_eq!(keys(&start(folder.path(), &args)), json!({"drain": "no", "zone": "a"}));
 }
 
 #[test]
