@@ -28,6 +28,12 @@ pub trait KeyStore: Send + Sync {
         true
     }
 
+    /// Whether a client's value is stored for the key. After a restart, a `chitchat hold` that is
+    /// still running yields to such a value, whereas it replaces a configured one. Must not block.
+    fn has_value(&self, _key: &str) -> bool {
+        false
+    }
+
     /// Reports each change of a key, in order, as soon as the node has applied it. Must not block.
     ///
     /// `expiring` has the key's value and time to live if it is worth storing in the background: it

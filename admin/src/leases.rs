@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::duration::format_duration;
 use crate::error_response::ErrorResponse;
 use crate::headers::{HELD_FOR, HOLDER, Intent, number};
-use crate::key_store::{KeyStore, KeyWrite};
+use crate::key_store::KeyStore;
 
 /// A lease is overdue after this share of its time to live. Holders renew after each third, so that
 /// tolerates a late renewal, and still lets another holder take over before the key expires.
@@ -201,8 +201,7 @@ impl Leases {
             |entry: &VersionedValue| entry.value() == Some(value) && entry.deadline().is_some();
         let entry = entry.filter(|entry| entry.value().is_some() && !is_own(entry));
         // The holder's first write has removed any value that was stored before it.
-        let is_stored =
-            self.store.as_ref().is_some_and(|store| store.is_affected_by(key, KeyWrite::Temporary));
+        let is_stored = self.store.as_ref().is_some_and(|store| store.has_value(key));
         let is_changed =
             entry.is_some_and(|entry| is_stored || entry.version() > self.initial_version);
         let is_from_holder = of_key(leases, key).next().is_some();

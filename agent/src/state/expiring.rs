@@ -21,6 +21,11 @@ impl Expiring {
         self.deadlines.contains_key(key)
     }
 
+    /// Whether a key has a row that a start would restore.
+    pub(super) fn has_value(&self, key: &str) -> bool {
+        self.deadlines.get(key).is_some_and(|deadline| *deadline > Instant::now())
+    }
+
     /// Whether a key has a row, or is about to get one.
     pub(super) fn may_have_row(&self, key: &str) -> bool {
         self.has_row(key) || self.unwritten.contains_key(key)

@@ -21,8 +21,9 @@ pub(super) struct Index {
 pub(super) enum Stored {
     /// It outlasts a temporary value, which must not bring the configured one back.
     Deletion,
-    /// A value, or a row that is outdated.
-    Replaceable,
+    Value,
+    /// A row that no longer counts, and is still to be removed or replaced.
+    Outdated,
 }
 
 impl Index {
@@ -36,8 +37,11 @@ impl Index {
     fn record(&mut self, row: &Row) {
         match row.kind {
             Kind::Key => {
-                let stored =
-                    if self.is_deletion(row) { Stored::Deletion } else { Stored::Replaceable };
+                let stored = match (row.is_current(&self.configured), &row.value) {
+                    (false, _) => Stored::Outdated,
+                    (true, Some(_)) => Stored::Value,
+                    (true, None) => Stored::Deletion,
+                };
                 self.stored.insert(row.key.clone(), stored);
             }
             Kind::Expiring => self.expiring.record(row, row.is_current(&self.configured)),

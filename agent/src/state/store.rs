@@ -92,7 +92,7 @@ impl Store {
                 None => index.configured.remove(key),
             };
             if let Some(stored) = index.stored.get_mut(key) {
-                *stored = Stored::Replaceable;
+                *stored = Stored::Outdated;
             }
         }
     }
@@ -270,7 +270,7 @@ impl Store {
             false => Edit::Put(row),
         }));
         // Until the undo has succeeded, no change of these keys may skip the disk.
-        index.stored.extend(keys.iter().map(|&key| (key.to_owned(), Stored::Replaceable)));
+        index.stored.extend(keys.iter().map(|&key| (key.to_owned(), Stored::Outdated)));
         drop(index);
         self.with_database(disk, |_| Ok(()))
     }
@@ -303,6 +303,11 @@ impl KeyStore for Store {
         let index = lock(&self.index);
         let may_follow_row = write == KeyWrite::Delete && index.expiring.may_have_row(key);
         may_follow_row || index.needs_commit(key, write)
+    }
+
+    fn has_value(&self, key: &str) -> bool {
+        let index = lock(&self.index);
+        index.stored.get(key) == Some(&Stored::Value) || index.expiring.has_value(key)
     }
 
     fn record_change(&self, key: &str, expiring: Option<(&str, Duration)>) {

@@ -49,6 +49,10 @@ impl KeyStore for Store {
         self.changes.lock().expect("a lock").push(format!("{key}: {expiring:?}"));
     }
 
+    fn has_value(&self, key: &str) -> bool {
+        key == "restored"
+    }
+
     fn fault(&self) -> Option<String> {
         self.fault.lock().expect("a lock").clone()
     }
@@ -284,4 +288,19 @@ async fn the_store_learns_which_times_to_live_are_worth_storing() {
 
     let changes = setup.store.changes.lock().expect("a lock");
     assert_eq!(*changes, ["k: None", r#"k: Some(("b", 60s))"#, r#"k: Some(("b", 9s))"#, "k: None"]);
+}
+
+#[tokio::test]
+async fn after_a_restart_a_holder_yields_to_stored_values_but_not_to_a_hint() {
+    let Setup { node, store, .. } = Setup::new().await;
+    node.set_many([("stored", "initial"), ("restored", "initial")]).expect("they are set");
+    let app = Admin::new(node.clone(), Some(store)).control_router(Access::default());
+
+    for (key, expected) in [("stored", "held"), ("restored", "initial")] {
+        let renewal = Request::put(format!("/v1/keys/{key}?ttl=1h")).header(HOLDER, "1");
+        let renewal = renewal.header(INTENT, Intent::Renew as u64).body(Body::from("held"));
+        app.clone().oneshot(renewal.expect("a request")).await.expect("it answers");
+
+        assert_eq!(node.get(key).as_deref(), Some(expected));
+    }
 }
