@@ -2,37 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::database::{self, Database, Scan};
+use super::database::{self, Database, Scan, Stamp};
 use super::owner::{Claim, Owner};
-use super::row::{Edit, KeyValues, Kind, Row};
+use super::row::{KeyValues, Kind, Row};
 use super::{files, format_1};
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+/// The files that have the rows.
 enum Source {
-    #[default]
     Nothing,
-    Format1,
-    Replacement,
-    Database,
+    Format1(BTreeMap<String, PathBuf>),
+    Replacement(PathBuf),
+    Database(PathBuf),
 }
 
-#[derive(Default)]
-pub(super) struct Contents {
-    /// If a key occurs twice, the later row wins.
-    pub(super) rows: Vec<Row>,
-    /// Describes what could not be read.
-    pub(super) damage: Vec<String>,
-    source: Source,
-}
-
-impl Contents {
-    /// Changes nothing, so it also works on a disk that is full or read-only.
-    ///
-    /// `open` is the database that this process has open, if any.
-    pub(super) fn read(claim: &Claim, open: Option<&Database>) -> io::Result<Contents> {
+impl Source {
+    fn find(claim: &Claim) -> io::Result<Source> {
         let folders = claim.folders();
         let find = |name| files::first_existing(folders.iter().map(|it| it.join(name)));
         let old_files = format_1::find(&folders)?;
@@ -41,50 +28,81 @@ impl Contents {
         // there later, by a rollback or an operator.
         let replacement = find(database::REPLACEMENT)?.filter(|_| !claim.has_format_1());
         let is_format_1 = claim.has_format_1() || !old_files.is_empty();
-        let (source, file) = match (replacement, find(database::FILE)?) {
-            (Some(file), _) => (Source::Replacement, file),
-            _ if is_format_1 => {
-                let (rows, damage) = format_1::read(old_files)?;
-                return Ok(Contents { rows, damage, source: Source::Format1 });
-            }
-            (None, Some(file)) => (Source::Database, file),
-            (None, None) => return Ok(Contents::default()),
-        };
+        Ok(match (replacement, find(database::FILE)?) {
+            (Some(file), _) => Source::Replacement(file),
+            _ if is_format_1 => Source::Format1(old_files),
+            (None, Some(file)) => Source::Database(file),
+            (None, None) => Source::Nothing,
+        })
+    }
 
-        let Scan { rows, damage } = match open {
-            Some(open) => open.read(&file)?,
-            None => database::read(&file)?,
+    fn read(&self, open: Option<&Database>) -> io::Result<Contents> {
+        let Scan { rows, damage, clean } = match (self, open) {
+            (Source::Nothing, _) => Scan::default(),
+            (Source::Format1(old_files), _) => {
+                let (rows, damage) = format_1::read(old_files.clone())?;
+                return Ok(Contents { rows, damage, clean: None });
+            }
+            (Source::Replacement(file) | Source::Database(file), Some(open)) => open.read(file)?,
+            (Source::Replacement(file) | Source::Database(file), None) => database::read(file)?,
         };
-        Ok(Contents { rows, damage: Vec::from_iter(damage), source })
+        Ok(Contents { rows, damage: Vec::from_iter(damage), clean })
     }
 }
 
-/// Makes a locked directory this node's, with a sound database. Returns that, and its rows.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// If a key occurs twice, the later row wins.
+    pub(super) rows: Vec<Row>,
+    /// Describes what could not be read.
+    pub(super) damage: Vec<String>,
+    /// Identifies the database, if it was read without any damage.
+    pub(super) clean: Option<Stamp>,
+}
+
+impl Contents {
+    /// Changes nothing, so it also works on a disk that is full or read-only.
+    ///
+    /// `open` is the database that this process has open, if any.
+    pub(super) fn read(claim: &Claim, open: Option<&Database>) -> io::Result<Contents> {
+        Source::find(claim)?.read(open)
+    }
+}
+
+/// Makes a locked directory this node's, with a sound database. Returns the rows of that, unless it
+/// is still the `known` one.
 ///
-/// It drops the rows that are outdated. The values of the `rejected` keys stay in the files that are
-/// set aside.
+/// The values of the `rejected` keys stay in the files that are set aside.
 pub(super) fn prepare(
     folder: &Path,
     own: &Owner,
     configured: &KeyValues,
     rejected: &BTreeSet<String>,
-) -> io::Result<(Database, Vec<Row>)> {
+    known: Option<&Stamp>,
+) -> io::Result<Option<Vec<Row>>> {
     Claim::read(folder, own)?.carry_out(own)?;
     let claim = Claim::read(folder, own)?;
-    let Contents { rows, damage, source } = Contents::read(&claim, None)?;
+    let source = Source::find(&claim)?;
+
+    let is_known = match (&source, known) {
+        (Source::Database(file), Some(_)) => Stamp::of(file)?.as_ref() == known,
+        _ => false,
+    };
+    let contents = if is_known && rejected.is_empty() { None } else { Some(source.read(None)?) };
+    let (mut rows, damage) = contents.map(|it| (it.rows, it.damage)).unzip();
 
     let is_rejected =
         |row: &Row| row.kind != Kind::Peer && row.value.is_some() && rejected.contains(&row.key);
-    let needs_replacement =
-        source != Source::Database || !damage.is_empty() || rows.iter().any(is_rejected);
-    let (kept, dropped): (Vec<_>, Vec<_>) =
-        rows.into_iter().partition(|row| row.is_current(configured) && !is_rejected(row));
+    let needs_replacement = !matches!(source, Source::Database(_))
+        || damage.is_some_and(|damage| !damage.is_empty())
+        || rows.iter().flatten().any(is_rejected);
 
-    if source == Source::Format1 {
+    if let Source::Format1(_) = source {
         format_1::clear_archive(folder)?;
     }
-    if needs_replacement {
-        database::write_replacement(folder, &kept)?;
+    if let Some(rows) = rows.as_mut().filter(|_| needs_replacement) {
+        rows.retain(|row| row.is_current(configured) && !is_rejected(row));
+        database::write_replacement(folder, rows)?;
     }
     if claim.has_format_1() {
         format_1::archive_owner(folder)?;
@@ -96,13 +114,7 @@ pub(super) fn prepare(
         format_1::archive(folder)?;
         database::install_replacement(folder)?;
     }
-
-    let database = Database::open(folder)?;
-    let removals = dropped.into_iter().filter(|_| !needs_replacement);
-    let removals = removals.map(|row| Edit::Remove(row.kind, row.key));
-    // A killed agent may have left a commit that is not on the disk yet.
-    database.commit(&Vec::from_iter(removals.chain([Edit::Touch])))?;
-    Ok((database, kept))
+    Ok(rows)
 }
 
 /// Returns the rows that override the configuration, by key.

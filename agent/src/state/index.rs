@@ -60,6 +60,12 @@ impl Index {
         }
     }
 
+    /// Returns the edits that remove the rows that the configuration has outdated.
+    pub(super) fn removals(&self) -> Vec<Edit> {
+        let outdated = self.stored.iter().filter(|(_, stored)| **stored == Stored::Outdated);
+        outdated.map(|(key, _)| Edit::Remove(Kind::Key, key.clone())).collect()
+    }
+
     /// Whether a write has to be committed before it is applied.
     pub(super) fn needs_commit(&self, key: &str, write: KeyWrite<'_>) -> bool {
         match write {

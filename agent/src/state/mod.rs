@@ -59,22 +59,25 @@ impl State {
         tracing::info!(path = ?location.shown(), "opening the state directory");
 
         let owner = Owner::of(config, tls);
-        let (directory, rows, former, is_declined) = match read(&location, &owner) {
-            Ok(Some((directory, rows, former))) => (Some(directory), rows, former, false),
-            Ok(None) => (None, Vec::new(), None, false),
-            Err(error) if location.is_default() => {
-                let reason = location.explain(&error);
-                tracing::warn!(reason, "cannot read the stored keys: starting without them");
-                (None, Vec::new(), None, true)
-            }
-            Err(error) => return Err(Failure::failed(location.explain(&error))),
-        };
+        let (directory, Contents { rows, clean, .. }, former, is_declined) =
+            match read(&location, &owner) {
+                Ok(Some((directory, contents, former))) => {
+                    (Some(directory), contents, former, false)
+                }
+                Ok(None) => (None, Contents::default(), None, false),
+                Err(error) if location.is_default() => {
+                    let reason = location.explain(&error);
+                    tracing::warn!(reason, "cannot read the stored keys: starting without them");
+                    (None, Contents::default(), None, true)
+                }
+                Err(error) => return Err(Failure::failed(location.explain(&error))),
+            };
 
         // The node may have been moved to another cluster, which its old peers would merge with theirs.
         let has_moved = location.is_default()
             && former.is_some_and(|former| former.has_other_seeds_than(&owner));
 
-        let found = Found { directory, is_declined, rows: &rows };
+        let found = Found { directory, is_declined, rows: &rows, clean };
         let store = Arc::new(Store::new(location, owner, config.keys.clone(), found));
         check::read_through(&store);
         let mut peers = StoredPeers::new(Arc::clone(&store), &rows);
@@ -97,8 +100,8 @@ impl State {
     }
 }
 
-/// The locked directory, its rows, and the owner that it names.
-type Opened = (Directory, Vec<Row>, Option<Owner>);
+/// The locked directory, its contents, and the owner that it names.
+type Opened = (Directory, Contents, Option<Owner>);
 
 /// `None` if a default directory does not exist yet.
 fn read(location: &Location, owner: &Owner) -> io::Result<Option<Opened>> {
@@ -109,11 +112,11 @@ fn read(location: &Location, owner: &Owner) -> io::Result<Option<Opened>> {
     };
 
     let claim = Claim::read(&directory.path, owner)?;
-    let Contents { rows, damage, .. } = Contents::read(&claim, None)?;
-    for reason in damage {
+    let contents = Contents::read(&claim, None)?;
+    for reason in &contents.damage {
         tracing::warn!(reason, "a state file is damaged: starting with what is intact");
     }
-    Ok(Some((directory, rows, claim.named().cloned())))
+    Ok(Some((directory, contents, claim.named().cloned())))
 }
 
 /// A home that this user cannot enter has nothing of this agent. Other errors show when it is locked.

@@ -12,7 +12,7 @@ use chitchat_admin::{KeyStore, KeyWrite};
 use tokio::sync::Notify;
 
 use super::contents::{self, Contents};
-use super::database::{self, Database};
+use super::database::{self, Database, Stamp};
 use super::directory::{Directory, Location};
 use super::index::{Index, Stored};
 use super::owner::{Claim, Owner};
@@ -43,6 +43,8 @@ struct Disk {
     is_owner_written: bool,
     /// The keys whose stored values the node has not accepted at its start.
     rejected: BTreeSet<String>,
+    /// The database that the start has read, whose rows need not be read again.
+    known: Option<Stamp>,
     /// Undoes writes that the node has refused. It is only left here if that has failed.
     undo: Vec<Edit>,
 }
@@ -53,6 +55,7 @@ pub(super) struct Found<'a> {
     pub(super) directory: Option<Directory>,
     pub(super) is_declined: bool,
     pub(super) rows: &'a [Row],
+    pub(super) clean: Option<Stamp>,
 }
 
 impl Store {
@@ -60,7 +63,7 @@ impl Store {
         location: Location,
         owner: Owner,
         configured: KeyValues,
-        Found { directory, is_declined, rows }: Found<'_>,
+        Found { directory, is_declined, rows, clean }: Found<'_>,
     ) -> Store {
         let mut index = Index { configured, ..Index::default() };
         index.reset(rows);
@@ -72,6 +75,7 @@ impl Store {
             owner,
             is_owner_written: false,
             rejected: BTreeSet::new(),
+            known: clean,
             undo: Vec::new(),
         };
         let (has_written, has_expiring) = (Notify::new(), Notify::new());
@@ -204,18 +208,33 @@ impl Store {
         let directory = disk.directory.insert(directory);
         let folder = directory.path.clone();
 
-        let configured = lock(&self.index).configured.clone();
-        let (database, rows) = reserve::lend_if_needed(&folder, Share::All, || {
+        let (configured, known) = (lock(&self.index).configured.clone(), disk.known.take());
+        let database = reserve::lend_if_needed(&folder, Share::All, || {
             directory.prepare()?;
-            contents::prepare(&folder, &disk.owner, &configured, &disk.rejected)
+            let rows = contents::prepare(
+                &folder,
+                &disk.owner,
+                &configured,
+                &disk.rejected,
+                known.as_ref(),
+            )?;
+            if let Some(rows) = rows {
+                lock(&self.index).reset(&rows);
+                self.has_expiring.notify_one();
+            }
+            Database::open(&folder)
         })?;
-        // No write depends on the reserve, and the next checkpoint tries again.
-        let _ = reserve::fill(&folder);
         disk.rejected.clear();
+
+        let mut edits = lock(&self.index).removals();
+        // A killed agent may have left a commit that is not on the disk yet.
+        edits.push(Edit::Touch);
+        database.commit(&edits)?;
+        lock(&self.index).record_edits(&edits);
         (disk.is_declined, disk.is_owner_written) = (false, true);
 
-        lock(&self.index).reset(&rows);
-        self.has_expiring.notify_one();
+        // No write depends on the reserve, and the next checkpoint tries again.
+        let _ = reserve::fill(&folder);
         Ok(database)
     }
 

@@ -19,7 +19,7 @@ use rusqlite::ffi::{
 };
 use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
-pub(super) use self::read::{Scan, read};
+pub(super) use self::read::{Scan, Stamp, read};
 pub(super) use self::replace::{install_replacement, make_movable, set_aside, write_replacement};
 pub(super) use self::write::Database;
 use super::files::{unless_missing, with_suffix};

@@ -24,11 +24,13 @@ pub(in crate::state) struct Scan {
     pub(in crate::state) rows: Vec<Row>,
     /// Describes why there may be others.
     pub(in crate::state) damage: Option<String>,
+    /// Identifies the files that were read, unless they are damaged or open in this process.
+    pub(in crate::state) clean: Option<Stamp>,
 }
 
 /// Changes when any page of a database is overwritten, but not when its log merely grows.
 #[derive(PartialEq, Eq)]
-struct Stamp {
+pub(in crate::state) struct Stamp {
     inode: u64,
     len: u64,
     modified: SystemTime,
@@ -38,7 +40,7 @@ struct Stamp {
 
 impl Stamp {
     /// `None` if there is no such file.
-    fn of(file: &Path) -> io::Result<Option<Stamp>> {
+    pub(in crate::state) fn of(file: &Path) -> io::Result<Option<Stamp>> {
         let Some(found) = unless_missing(file.metadata())? else { return Ok(None) };
 
         let mut log_header = Vec::new();
@@ -63,7 +65,8 @@ pub(in crate::state) fn read(file: &Path) -> io::Result<Scan> {
         });
 
         if Stamp::of(file)? == before {
-            return scan;
+            return scan
+                .map(|scan| Scan { clean: before.filter(|_| scan.damage.is_none()), ..scan });
         }
     }
     Err(files::about(file, &io::Error::new(ErrorKind::ResourceBusy, "it keeps changing")))
@@ -79,11 +82,12 @@ pub(super) fn scan_twice_if_damaged(
     let scan = || {
         let mut rows = Vec::new();
         match scan_into(&mut rows) {
-            Ok(()) => Ok(Scan { rows, damage: None }),
+            Ok(()) => Ok(Scan { rows, damage: None, clean: None }),
             Err(error) if is_damage(&error) => {
                 rows.sort_by(|a, b| (a.kind, &a.key).cmp(&(b.kind, &b.key)));
                 rows.dedup_by(|a, b| (a.kind, &a.key) == (b.kind, &b.key));
-                Ok(Scan { rows, damage: Some(files::about(file, &error).to_string()) })
+                let damage = Some(files::about(file, &error).to_string());
+                Ok(Scan { rows, damage, clean: None })
             }
             Err(error) => Err(error),
         }
