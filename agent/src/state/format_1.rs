@@ -3,8 +3,9 @@
 //! `key-HASH.json` has a value, `deleted-HASH.json` the deletion of a configured key, and
 //! `peers.json` the peers. A journal lists the staged files of a batch that still has to be completed.
 //! The import keeps all of them in a subdirectory, from which an operator can roll back.
+//! The files of a key stay there until the key changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -36,9 +37,13 @@ pub(super) fn is_part(name: &str) -> bool {
 }
 
 fn is_record(name: &str) -> bool {
+    record_hash(name).is_some()
+}
+
+fn record_hash(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("key-").or_else(|| name.strip_prefix("deleted-"));
-    let hash = rest.and_then(|rest| rest.strip_suffix(".json"));
-    hash.is_some_and(|hash| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let hash = rest?.strip_suffix(".json")?;
+    (hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hash)
 }
 
 fn is_journal(name: &str) -> bool {
@@ -139,4 +144,52 @@ pub(super) fn archive(folder: &Path) -> io::Result<()> {
         "stored keys and peers imported; the old files are kept for a rollback"
     );
     Ok(())
+}
+
+/// The files in the archive that contain keys.
+#[derive(Default)]
+pub(super) struct Archive {
+    /// By the [hash](files::hash) of their key.
+    current: HashMap<String, Vec<PathBuf>>,
+    /// Those that are still to be deleted.
+    outdated: Vec<PathBuf>,
+}
+
+impl Archive {
+    /// Finds the files, of which there are usually none.
+    pub(super) fn load(&mut self, folder: &Path) -> io::Result<()> {
+        self.current.clear();
+        for (name, path) in find(&[folder.join(ARCHIVE)])? {
+            let hash = match record_hash(&name) {
+                Some(hash) => Some(hash.to_owned()),
+                // The name of a staged file does not reveal its key.
+                None => read_file::<Record>(&path, &mut Vec::new())?
+                    .map(|record| files::hash(record.key.as_bytes())),
+            };
+            if let Some(hash) = hash {
+                self.current.entry(hash).or_default().push(path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the files of keys that have changed, so that their former values are gone.
+    pub(super) fn remove<'a>(&mut self, keys: impl Iterator<Item = &'a str>) {
+        if self.current.is_empty() {
+            return;
+        }
+
+        let paths = keys.filter_map(|key| self.current.remove(&files::hash(key.as_bytes())));
+        self.outdated.extend(paths.flatten());
+        // The next checkpoint tries again.
+        let _ = self.finish_removals();
+    }
+
+    pub(super) fn finish_removals(&mut self) -> io::Result<()> {
+        while let Some(path) = self.outdated.last() {
+            unless_missing(fs::remove_file(path))?;
+            self.outdated.pop();
+        }
+        Ok(())
+    }
 }

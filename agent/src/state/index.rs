@@ -60,10 +60,10 @@ impl Index {
         }
     }
 
-    /// Returns the edits that remove the rows that the configuration has outdated.
-    pub(super) fn removals(&self) -> Vec<Edit> {
+    /// Returns the keys whose rows the configuration has outdated.
+    pub(super) fn outdated(&self) -> Vec<String> {
         let outdated = self.stored.iter().filter(|(_, stored)| **stored == Stored::Outdated);
-        outdated.map(|(key, _)| Edit::Remove(Kind::Key, key.clone())).collect()
+        outdated.map(|(key, _)| key.clone()).collect()
     }
 
     /// Whether a write has to be committed before it is applied.

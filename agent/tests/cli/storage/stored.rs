@@ -1,16 +1,19 @@
 //! Files that released agents have written. `agent/tests/stored/README.md` describes them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use chitchat_test_support::wait::block_until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::agent::Agent;
 use crate::process::{chitchat, run};
 use crate::storage::faults::start_on_full_disk;
-use crate::storage::state::{files, start};
+use crate::storage::kills::send;
+use crate::storage::state::{files, has_text, start, write_format_1};
 use crate::watching::remember::{ScriptedAgent, version};
 
 /// The keys with which the agents of the samples since 0.2.0 were started.
@@ -84,7 +87,7 @@ fn the_import_keeps_the_old_files_and_they_win_once_they_are_moved_back() {
     let state = copy_of("0.2.0/state");
     let mut original = files(state.path());
     original.retain(|path, _| path.parent() == Some(state.path()));
-    start(state.path(), &CONFIGURED).run(&["set", "drain", "no"]).success();
+    start(state.path(), &CONFIGURED).run(&["set", "drain=yes", "later=1"]).success();
 
     let mut moved_back = std::collections::BTreeMap::new();
     for (path, content) in files(&state.path().join("format-1")) {
@@ -95,6 +98,42 @@ fn the_import_keeps_the_old_files_and_they_win_once_they_are_moved_back() {
     assert!(moved_back == original);
 
     assert_is_whole(&start(state.path(), &CONFIGURED));
+}
+
+#[test]
+fn the_old_files_of_a_key_are_deleted_when_it_changes() {
+    let state = copy_of("0.2.0/state");
+    let agent = start(state.path(), &CONFIGURED);
+    let archived_keys = || {
+        let files = files(&state.path().join("format-1")).into_values();
+        let files = files.map(|it| serde_json::from_slice::<Value>(&it).expect("JSON"));
+        BTreeSet::from_iter(files.filter_map(|it| Some(it["data"]["key"].as_str()?.to_owned())))
+    };
+    agent.run(&["set", "later", "1"]).success();
+    let mut expected = archived_keys();
+
+    // The batch of `one` and `two` is unfinished, and `tier` is deleted.
+    agent.run(&["set", "one=newer", "tier=db", "--delete=two", "--delete=drain"]).success();
+    agent.run(&["set", "role", "brief", "--ttl=10s"]).success();
+
+    assert!(["one", "two", "tier", "drain", "role"].iter().all(|key| expected.remove(*key)));
+    assert_eq!(archived_keys(), expected);
+}
+
+#[test]
+fn imported_values_are_erased_when_they_are_deleted() {
+    let state = crate::short_folder();
+    let keys = Vec::from_iter((0..300).map(|number| format!("k{number}")));
+    for key in &keys {
+        let name = format!("key-{}.json", &blake3::hash(key.as_bytes()).to_hex()[..32]);
+        let value = format!("confidential-{key:0>60}");
+        write_format_1(&state.path().join(name), &json!({"key": key, "value": value}));
+    }
+    let agent = start(state.path(), &[]);
+
+    assert!(send(&agent.socket(), &json!({"delete": keys})));
+
+    block_until("they are erased", || !has_text(state.path(), "confidential"));
 }
 
 #[test]
