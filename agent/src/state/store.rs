@@ -189,16 +189,19 @@ impl Store {
         disk: &mut Disk,
         action: impl FnOnce(&Database) -> io::Result<T>,
     ) -> io::Result<T> {
-        let database = match disk.database.take().filter(Database::is_in_place) {
+        // The connection outlasts a failing disk, because a new one could recover a failed commit.
+        let is_in_place = disk.database.as_ref().map_or(Ok(false), Database::is_in_place)?;
+        let database = match disk.database.take().filter(|_| is_in_place) {
             Some(database) => database,
             None => self.open(disk)?,
         };
         let outcome = self.catch_up(disk, &database).and_then(|()| action(&database));
 
         // The next write then replaces the damaged file.
-        let is_damaged = outcome.as_ref().is_err_and(database::is_damage);
-        disk.database = (!is_damaged).then_some(database);
-        outcome
+        let may_be_damaged = outcome.as_ref().is_err_and(database::is_damage);
+        let is_damaged = if may_be_damaged { database.is_damaged() } else { Ok(false) };
+        disk.database = (!matches!(is_damaged, Ok(true))).then_some(database);
+        is_damaged.and(outcome)
     }
 
     fn open(&self, disk: &mut Disk) -> io::Result<Database> {

@@ -57,8 +57,17 @@ impl Database {
     }
 
     /// False if the file was deleted or moved, in which case commits would still succeed.
-    pub(in crate::state) fn is_in_place(&self) -> bool {
-        self.file.metadata().is_ok_and(|found| found.ino() == self.inode)
+    pub(in crate::state) fn is_in_place(&self) -> io::Result<bool> {
+        match self.file.metadata() {
+            Ok(found) => Ok(found.ino() == self.inode),
+            Err(error) if is_gone(&error) => Ok(false),
+            Err(error) => Err(files::about(&self.file, &error)),
+        }
+    }
+
+    /// Reads all rows to tell damage from a failing disk.
+    pub(in crate::state) fn is_damaged(&self) -> io::Result<bool> {
+        Ok(self.read(&self.file)?.damage.is_some())
     }
 
     /// Reads any database, through this connection if it is the same file.
@@ -196,6 +205,11 @@ impl Database {
         let mut statement = self.connection.prepare_cached(statement).map_err(convert)?;
         statement.query_row([], |row| row.get(0)).map(i64::cast_unsigned).map_err(convert)
     }
+}
+
+fn is_gone(error: &io::Error) -> bool {
+    use ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
+    matches!(error.kind(), NotFound | NotADirectory | StaleNetworkFileHandle)
 }
 
 /// Also returns the size of a page.

@@ -2,7 +2,7 @@
 //
 //   FAULT_DIRECTORY  the directory
 //   FAULT_KIND       see FAULTS
-//   FAULT_AT         how many operations of that kind succeed first
+//   FAULT_AT         how many operations at which it can begin succeed first
 //   FAULT_SWITCH     a file. The fault lasts while it exists, and each failed operation is logged there
 
 #define _GNU_SOURCE
@@ -20,19 +20,21 @@
 #include <unistd.h>
 
 // A late read is one of the database beyond its first page, which the start usually has in its cache.
-enum { READS = 1, READS_LATE = 2, CHANGES = 4, ALLOCATES = 8, MAPS = 16 };
+enum { READS = 1, READS_LATE = 2, CHANGES = 4, ALLOCATES = 8, MAPS = 16, SYNCS = 32 };
 enum { WRITES = CHANGES | ALLOCATES };
 
 static const struct fault {
     const char *kind;
-    int operations, error, is_lasting;
+    // The operations at which it can begin, and those that fail from then on.
+    int begins, lasts, error;
 } FAULTS[] = {
-    {"full", ALLOCATES, ENOSPC, 1},
-    {"eio", READS | CHANGES, EIO, 1},
-    {"eio-once", READS | CHANGES, EIO, 0},
+    {"full", ALLOCATES, ALLOCATES, ENOSPC},
+    {"eio", READS | CHANGES, READS | CHANGES, EIO},
+    {"eio-from-sync", SYNCS, READS | CHANGES, EIO},
+    {"eio-once", READS | CHANGES, 0, EIO},
     {"kill", CHANGES, 0, 0},
-    {"bad-sectors", READS_LATE, EIO, 1},
-    {"no-maps", MAPS, ENODEV, 1},
+    {"bad-sectors", READS_LATE, READS_LATE, EIO},
+    {"no-maps", MAPS, MAPS, ENODEV},
 };
 
 static int path_fails(const char *name, const char *path, int operation) {
@@ -43,10 +45,10 @@ static int path_fails(const char *name, const char *path, int operation) {
 
     const struct fault *fault = FAULTS;
     while (strcmp(fault->kind, getenv("FAULT_KIND"))) fault++;
-    if (!(fault->operations & operation)) return 0;
 
-    long number = count++, first = atol(getenv("FAULT_AT"));
-    if (number < first || (number > first && !fault->is_lasting)) return 0;
+    long at = atol(getenv("FAULT_AT"));
+    int begins = fault->begins & operation && count++ == at;
+    if (!begins && !(fault->lasts & operation && count > at)) return 0;
 
     int log = syscall(SYS_openat, AT_FDCWD, getenv("FAULT_SWITCH"), O_WRONLY | O_APPEND);
     if (log < 0) return 0;
@@ -91,8 +93,8 @@ BY_FILE(read, READ(c))
 BY_FILE(pread64, READ(c + d))
 BY_FILE(write, WRITES)
 BY_FILE(pwrite64, WRITES)
-BY_FILE(fsync, WRITES)
-BY_FILE(fdatasync, WRITES)
+BY_FILE(fsync, WRITES | SYNCS)
+BY_FILE(fdatasync, WRITES | SYNCS)
 BY_FILE(ftruncate64, CHANGES)
 WRAP(opendir, 0, path_fails("opendir", (char *)a, READS))
 WRAP(mmap64, -1, (int)e >= 0 && file_fails("mmap", e, MAPS | READS))

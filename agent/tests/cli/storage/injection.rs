@@ -22,7 +22,7 @@ use crate::storage::state::has_empty_log;
 use crate::storage::stored::{CONFIGURED, copy_of, keys_of_sample};
 
 /// Runs that reach the checkpoint mostly wait for it.
-const CONCURRENT_RUNS: usize = 4;
+const CONCURRENT_RUNS: usize = 8;
 
 /// Returns once the agent serves its socket, or has exited.
 fn start(command: &mut Command) -> (Process, ChildStderr) {
@@ -120,6 +120,16 @@ fn a_full_disk_loses_nothing_confirmed() {
 #[test]
 fn lasting_io_errors_lose_nothing_confirmed() {
     sweep("eio", 59);
+}
+
+/// The log then has the complete commit, and nothing can be written over it.
+#[test]
+fn a_change_whose_sync_has_failed_does_not_return_with_the_disk() {
+    let Some(disk) = FaultyDisk::new() else { return };
+
+    for at in 0..5 {
+        assert!(survives(&disk, "eio-from-sync", at));
+    }
 }
 
 #[test]
