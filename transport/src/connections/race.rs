@@ -2,7 +2,6 @@
 //! Eyeballs, RFC 8305).
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -19,13 +18,14 @@ pub(crate) const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 ///
 /// Calls `failed` for each address that fails. A notification on `hurry` starts the next attempt
 /// immediately.
-pub(crate) async fn race<T, E, F>(
-    addrs: Vec<SocketAddr>,
+pub(crate) async fn race<A, T, E, F>(
+    addrs: Vec<A>,
     hurry: Option<&Notify>,
-    attempt: impl Fn(SocketAddr) -> F,
-    mut failed: impl FnMut(SocketAddr, E),
+    attempt: impl Fn(A) -> F,
+    mut failed: impl FnMut(A, E),
 ) -> Option<T>
 where
+    A: Copy + Send + 'static,
     T: Send + 'static,
     E: Send + 'static,
     F: Future<Output = Result<T, E>> + Send + 'static,
@@ -61,6 +61,7 @@ where
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::net::SocketAddr;
 
     use chitchat_test_support::wait::soon;
     use tokio::time::Instant;

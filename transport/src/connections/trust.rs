@@ -79,6 +79,22 @@ impl Proof {
     pub fn leaf_epoch(&self) -> u64 {
         self.leaf_epoch
     }
+
+    /// Verifies the peer again if the credentials have changed, or its certificate has expired.
+    ///
+    /// Each connection records its own epoch, because it may have been verified before a reload,
+    /// and added after it. A failure is reported only once, so the caller must close the connection.
+    fn verify_again(&self, credentials: &Credentials) -> Result<(), IdentityError> {
+        let now = SystemTime::now();
+        let epoch = credentials.epoch();
+        let previous_epoch = self.verified_epoch.swap(epoch, Ordering::Relaxed);
+        let is_still_valid = previous_epoch == epoch && self.identity.not_after >= now;
+        if is_still_valid {
+            return Ok(());
+        }
+
+        credentials.authorize(&self.chain, self.role, now, Some(&self.identity.node_id)).map(drop)
+    }
 }
 
 impl<W> Link<W> {
@@ -183,29 +199,15 @@ async fn enforce<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
 
 /// Closes the connections whose peer no longer passes verification, and calls `rejected` for each,
 /// unless a rotation can explain it.
-///
-/// A peer is verified again if the credentials have changed, or its certificate has expired. Each
-/// connection records its own epoch, because it may have been verified before a reload, and added
-/// after it.
 fn verify_again<W: Wire>(
     links: &Links<W>,
     credentials: &Credentials,
     rejected: impl Fn(&Link<W>, &IdentityError),
 ) {
-    let now = SystemTime::now();
-    let epoch = credentials.epoch();
-
     for (link, _) in links {
         let Some(proof) = link.proof() else { continue };
-        let previous_epoch = proof.verified_epoch.swap(epoch, Ordering::Relaxed);
-        let is_still_valid = previous_epoch == epoch && proof.identity.not_after >= now;
-        if is_still_valid {
-            continue;
-        }
-
-        let node_id = Some(&**link.node_id());
-        match credentials.authorize(&proof.chain, proof.role, now, node_id) {
-            Ok(_) => {}
+        match proof.verify_again(credentials) {
+            Ok(()) => {}
             // In a rotation, the peer has a new certificate by now, which this connection does not
             // show. If it has none, its next handshake is rejected and reported.
             Err(error) if has_lost_issuer(&error) => link.close(CloseCode::Normal, ""),
