@@ -299,6 +299,7 @@ pub use handle::readers::live_values_watcher::LiveValuesWatcher;
 pub use handle::readers::stream::{EventStream, NoticeStream};
 pub use handle::readers::subscribe::{KeyEvent, PrefixSubscription};
 pub use handle::readers::value_watcher::ValueWatcher;
+pub use handle::streams::{PeerStream, StreamListener, StreamPeer};
 pub use handle::{ChitchatHandle, JoinReport, WeakChitchatHandle};
 pub use shared::ring::Lagged;
 pub use shared::watcher::Watcher;
@@ -322,6 +323,7 @@ pub use chitchat_protocol::{
 #[cfg(any(feature = "quic", feature = "tcp-tls"))]
 pub use chitchat_tls as tls;
 pub use chitchat_transport as transport;
+pub use chitchat_transport::{StreamError, StreamStats};
 #[cfg(feature = "quic")]
 pub use chitchat_transport_quic as quic;
 #[cfg(feature = "tcp")]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chitchat_protocol::__internal::value_limit_warning;
 use chitchat_protocol::Node;
 use chitchat_transport::__internal::catch_panic;
+use chitchat_transport::__internal::streams::Streams;
 use chitchat_transport::{OpenOptions, Transport};
 use futures_core::future::BoxFuture;
 use tracing::Instrument as _;
@@ -76,8 +77,9 @@ pub(crate) async fn prepare<T: Transport>(
     options.advertise.clone_from(&protocol.advertise_addrs);
 
     crate::system::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
+    let offer = options.streams.clone();
     let (sender, receiver) = transport.open(options).instrument(span.clone()).await?;
-    create(config, Arc::new(sender), Box::new(receiver), span).await
+    create(config, Arc::new(sender), Box::new(receiver), offer.take(), span).await
 }
 
 /// Creates a node on an open transport, which is closed if this fails.
@@ -87,6 +89,7 @@ fn create(
     config: ChitchatConfig,
     sender: Arc<dyn Sender>,
     receiver: Box<dyn Receiver>,
+    streams: Option<Arc<Streams>>,
     span: tracing::Span,
 ) -> BoxFuture<'static, Result<(ChitchatHandle, Task), SpawnError>> {
     Box::pin(async move {
@@ -140,15 +143,18 @@ fn create(
         });
 
         let weak_sender = Arc::downgrade(&sender);
-        let shared = Arc::new(Shared::new(
-            node,
-            clock,
-            wall_clock,
-            event_capacity,
-            local_addrs,
-            weak_sender,
-            span.clone(),
-        ));
+        let shared = Arc::new(
+            Shared::new(
+                node,
+                clock,
+                wall_clock,
+                event_capacity,
+                local_addrs,
+                weak_sender,
+                span.clone(),
+            )
+            .with_streams(streams),
+        );
         let has_wall_clock = config.wall_clock_ms.is_none();
         let driver = Driver::new(
             Arc::clone(&shared),

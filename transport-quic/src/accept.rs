@@ -8,6 +8,7 @@ use chitchat_transport::connections::{ConnectError, Established, Hub, Verdict};
 use chitchat_transport::{UnreachableReason, canonical};
 use quinn::{ConnectionId, Incoming, ServerConfig, Side};
 
+use crate::application::Purpose;
 use crate::ending::handshake_failed;
 use crate::protocol::{Listener, Quic, verify};
 use crate::quinn_tasks::guarded;
@@ -84,11 +85,13 @@ async fn accept_handshake<P: Includes<Quic>>(
     let quic = hub.protocol.part();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
+    let purpose = Purpose::of(incoming.orig_dst_cid());
     let mut config = (*config).clone();
-    config.crypto = quic.setup.server_crypto(&credentials, &rejection).map_err(|error| {
-        ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
-    })?;
-    config.transport_config(quic.setup.server_transport(quic.stalls.persist()));
+    config.crypto =
+        quic.setup.server_crypto(&credentials, &rejection, purpose).map_err(|error| {
+            ConnectError::Unreachable(UnreachableReason::Other(error.to_string().into()))
+        })?;
+    config.transport_config(quic.setup.server_transport(purpose, quic.stalls.persist()));
 
     let (connecting, guard) = guarded(|| incoming.accept_with(Arc::new(config)));
     let handshake = quic.stalls.watch(async { connecting?.await });

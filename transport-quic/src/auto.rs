@@ -82,7 +82,7 @@ impl AutoTransport {
         let pairs = options.listen.iter().map(|addr| bind_both(*addr, &quic.sockets, bind_udp));
         let (bound, listeners): (Vec<_>, Vec<_>) = pairs.collect::<Result<_, _>>()?;
 
-        let (sender, hub, inbox) = self.quic.start(Auto { quic, tcp }, options.node_id, bound)?;
+        let (sender, hub, inbox) = self.quic.start(Auto { quic, tcp }, &options, bound)?;
         for listener in listeners {
             hub.spawn_essential(listen(Arc::clone(&hub), listener));
         }

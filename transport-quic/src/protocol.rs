@@ -15,10 +15,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use chitchat_tls::{NodeTls, PeerRole};
 use chitchat_transport::__internal::Includes;
+use chitchat_transport::__internal::streams::Io;
 use chitchat_transport::UnreachableReason;
 use chitchat_transport::connections::{
-    CloseCode, ConnectError, End, Established, Hub, Link, Links, OpenSockets, Proof, Protocol,
-    RemoteNode,
+    Carrier, CloseCode, ConnectError, End, Established, Hub, Link, Links, OpenSockets, Proof,
+    Protocol, RemoteNode,
 };
 use chitchat_transport::errno::{Class, Failure};
 use quinn::{Connection, ConnectionId, Endpoint};
@@ -26,6 +27,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::application;
 use crate::code::varint;
 use crate::link::{QuicLink, QuicWire, drive, note_answers};
 use crate::quinn_tasks::{ConnectionGuard, QuinnTasks};
@@ -33,7 +35,7 @@ use crate::setup::Setup;
 use crate::socket::{BoundSocket, SocketObserver, SteadySocket, VirtualNetwork};
 use crate::stalls::Stalls;
 
-pub(crate) use dial::{dial, dial_afresh};
+pub(crate) use dial::{dial, dial_afresh, dial_stream};
 
 /// Bounds the set `unroutable`, which the janitor empties at each tick. Replies to forged addresses
 /// can fill it, so it needs a bound. It is four times the default `max_connections`, so that all
@@ -56,7 +58,7 @@ pub(crate) struct Quic {
     pub(crate) quinn_tasks: Arc<QuinnTasks>,
     pub(crate) sockets: OpenSockets,
     pub(crate) stalls: Stalls,
-    /// Counts the bulk messages that are being sent: each of them holds a clone.
+    /// Counts the bulk messages and streams that are being sent: each of them holds a clone.
     pub(crate) long_messages: Arc<()>,
     /// `None` for the host's network.
     pub(crate) network: Option<Arc<dyn VirtualNetwork>>,
@@ -277,6 +279,23 @@ impl Protocol for Quic {
         addr: SocketAddr,
     ) -> Result<Established<Self>, ConnectError> {
         dial_afresh(&hub, addr).await
+    }
+
+    async fn dial_stream(
+        hub: Arc<Hub<Self>>,
+        addr: SocketAddr,
+        _: Carrier,
+        node_id: Arc<str>,
+    ) -> Result<Established<Self>, ConnectError> {
+        dial_stream(&hub, addr, node_id).await
+    }
+
+    fn is_stream((connection, _): &Self::Stream) -> bool {
+        application::is_stream(connection)
+    }
+
+    async fn into_stream(hub: Arc<Hub<Self>>, stream: Self::Stream) -> io::Result<Box<dyn Io>> {
+        application::into_io(&hub.protocol, stream).await
     }
 
     async fn carry(

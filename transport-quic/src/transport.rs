@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chitchat_tls::TlsConfig;
-use chitchat_transport::__internal::Includes;
+use chitchat_transport::__internal::{Includes, offer_streams};
 use chitchat_transport::connections::{ConnectionSender, Hub};
 use chitchat_transport::{Inbox, OpenError, OpenOptions, SettingError, Transport};
 use quinn::Endpoint;
@@ -90,7 +90,7 @@ impl QuicTransport {
                 .map_err(|error| OpenError::Bind { addr: *addr, error })
         };
         let bound = options.listen.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
-        self.start(quic, options.node_id, bound)
+        self.start(quic, &options, bound)
     }
 
     /// Creates the protocol's state, after checking the options, and that the certificate belongs
@@ -106,11 +106,12 @@ impl QuicTransport {
     pub(crate) fn start<P: Includes<Quic>>(
         self,
         protocol: P,
-        node_id: Arc<str>,
+        options: &OpenOptions,
         bound: Vec<BoundSocket>,
     ) -> Result<(ConnectionSender, Arc<Hub<P>>, Inbox), OpenError> {
         let locals = bound.iter().map(|socket| socket.local).collect();
         let QuicConfig { connections, max_unproven_handshakes, .. } = self.config;
+        let node_id = Arc::clone(&options.node_id);
         let sockets = protocol.part().sockets.clone();
         let (hub, inbox) =
             Hub::new(protocol, connections, node_id, locals, sockets, max_unproven_handshakes);
@@ -141,6 +142,7 @@ impl QuicTransport {
         for listener in listeners {
             hub.spawn_essential(listen(Arc::clone(&hub), listener, Arc::clone(&server)));
         }
+        offer_streams(&hub, options);
         Ok((sender, hub, inbox))
     }
 }

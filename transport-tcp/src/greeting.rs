@@ -16,6 +16,8 @@ use chitchat_transport::errno::{Class, classify};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
+#[cfg(feature = "tls")]
+use crate::application;
 use crate::frame::{Decoder, FRAME_LIMIT, GOODBYE, HEADER, Received, put_goodbye};
 use crate::link::TcpWire;
 use crate::preface::Preface;
@@ -98,6 +100,11 @@ where
 {
     let begun = Instant::now();
     let mut secured = security.accept(stream).await?;
+    #[cfg(feature = "tls")]
+    if application::is_stream(&secured.stream) {
+        return application::established(secured, addr, None);
+    }
+
     let mut input = BytesMut::new();
     let peer_preface = read_preface(&mut secured.stream, &mut input, Side::Listener).await?;
     let (mut stream, node) = secured.verify_claim(peer_preface.node_id)?;

@@ -54,6 +54,18 @@ pub(crate) fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
     }
 }
 
+/// Undoes [`limit_unsent`]. Zero stands for the system's default.
+#[cfg(all(feature = "tls", any(target_os = "android", target_os = "linux")))]
+pub(crate) fn lift_unsent_limit(socket: &SockRef<'_>) -> io::Result<()> {
+    socket.set_tcp_notsent_lowat(0)
+}
+
+/// Undoes [`limit_unsent`]. The buffer no longer grows by itself, so this sets a large one.
+#[cfg(all(feature = "tls", not(any(target_os = "android", target_os = "linux"))))]
+pub(crate) fn lift_unsent_limit(socket: &SockRef<'_>) -> io::Result<()> {
+    socket.set_send_buffer_size(2 << 20)
+}
+
 /// Limits the unsent data with a small send buffer, where `TCP_NOTSENT_LOWAT` is unavailable.
 ///
 /// This also limits the throughput to 128 KiB per round trip.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[cfg(feature = "tls")]
 use chitchat_tls::{IdentityError, NodeTls, PeerRole};
 #[cfg(feature = "tls")]
-use chitchat_transport::__internal::{RejectionSlot, alert_in_words};
+use chitchat_transport::__internal::{RejectionSlot, alert_in_words, streams};
 #[cfg(feature = "tls")]
 use chitchat_transport::UnreachableReason;
 #[cfg(feature = "tls")]
@@ -19,6 +19,8 @@ use chitchat_transport::connections::{ConnectError, RemoteNode};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 #[cfg(feature = "tls")]
+use crate::application::is_stream;
+#[cfg(feature = "tls")]
 use crate::busy::is_turned_away;
 #[cfg(feature = "tls")]
 use crate::greeting::{broken, linger, send_goodbye};
@@ -26,7 +28,7 @@ use crate::stream::{RawStream, Stream};
 #[cfg(feature = "tls")]
 use crate::tls_io::TlsIo;
 
-/// The ALPN protocol. Clients with another protocol or version are rejected.
+/// The ALPN protocol of gossip. Clients with an unknown protocol or version are rejected.
 #[cfg(feature = "tls")]
 const ALPN: &[u8] = b"chitchat/1";
 
@@ -96,7 +98,7 @@ impl Security {
                 Ok(Secured::plain(stream))
             }
             #[cfg(feature = "tls")]
-            Self::Tls(tls) => dial_tls(tls, stream, expected).await,
+            Self::Tls(tls) => dial_tls(tls, stream, ALPN, expected).await,
         }
     }
 
@@ -111,9 +113,10 @@ impl Security {
 }
 
 #[cfg(feature = "tls")]
-async fn dial_tls<S: RawStream>(
+pub(crate) async fn dial_tls<S: RawStream>(
     tls: &NodeTls,
     stream: S,
+    alpn: &[u8],
     expected: Option<&Arc<str>>,
 ) -> Result<Secured<S>, ConnectError> {
     let credentials = tls.current();
@@ -121,7 +124,7 @@ async fn dial_tls<S: RawStream>(
     let rejection = RejectionSlot::default();
     let config = {
         let rejection = rejection.clone();
-        credentials.client_config_reporting(ALPN, move |error| rejection.put(error))
+        credentials.client_config_reporting(alpn, move |error| rejection.put(error))
     };
 
     // Send the `ClientHello` ourselves, to see a "busy" response before rustls discards it.
@@ -156,10 +159,11 @@ async fn accept_tls<S: RawStream>(tls: &NodeTls, stream: S) -> Result<Secured<S>
     let credentials = tls.current();
     let leaf_epoch = credentials.leaf_epoch();
     let rejection = RejectionSlot::default();
-    let config = {
+    let mut config = {
         let rejection = rejection.clone();
         credentials.server_config_reporting(ALPN, move |error| rejection.put(error))
     };
+    config.alpn_protocols.push(streams::ALPN.into());
 
     let accepting = TlsAcceptor::from(Arc::new(config)).accept(TlsIo::new(stream));
     match accepting.into_fallible().await {
@@ -185,6 +189,8 @@ async fn verify_peer<S: RawStream>(
     // The credentials may have been replaced since the handshake started.
     match Proof::of(&tls.current(), chain, role, expected, leaf_epoch) {
         Ok(proof) => Ok(Secured { stream, proof: Some(proof) }),
+        // An application's stream has no goodbye frame.
+        Err(error) if is_stream(&stream) => Err(ConnectError::Identity(error)),
         Err(error) => {
             send_goodbye(&mut stream, CloseCode::of(&error), &error.to_string()).await;
             Err(ConnectError::Identity(error))

@@ -25,6 +25,10 @@ impl<S: RawStream> TlsIo<S> {
         Self { stream, peeked: BytesMut::new() }
     }
 
+    pub(crate) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     /// Returns whether the next bytes are `prefix`, without consuming them.
     pub(crate) async fn starts_with(&mut self, prefix: &[u8]) -> io::Result<bool> {
         while self.peeked.len() < prefix.len() && prefix.starts_with(&self.peeked) {

@@ -4,6 +4,7 @@
 pub use crate::connections::{
     backoff::Backoffs,
     part::{Includes, PartLink},
+    streams::offer_streams,
 };
 #[cfg(feature = "tls")]
 pub use crate::connections::{code::alert_in_words, trust::RejectionSlot};
@@ -17,6 +18,14 @@ pub use crate::unwind::{catch_panic, panic_message};
 #[cfg(feature = "conformance")]
 pub mod checks {
     pub use crate::conformance::{delivery::*, lifecycle::*, limits::*, robustness::*, runner::*};
+}
+
+/// The byte streams of applications, for the node, the transports and the fuzz targets.
+pub mod streams {
+    pub use crate::streams::{
+        ALPN, Answer, Connection, Dialler, Dialling, Io, Listener, Offer, RejectedByPeer, Request,
+        Standing, Stream, StreamLimits, Streams,
+    };
 }
 
 /// The ICMP errors of a socket.

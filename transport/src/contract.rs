@@ -12,11 +12,14 @@ use crate::destination::Destination;
 use crate::error::{OpenError, SendError};
 use crate::inbound::Inbound;
 use crate::stats::TransportStats;
+use crate::streams::Offer;
 
 /// A node cannot advertise more addresses than this.
 const MAX_LISTEN_ADDRS: usize = 8;
 
 /// The parameters that a node passes to [`Transport::open`].
+///
+/// A wrapper should pass them on, or a clone of them. With new options, the node has no streams.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenOptions {
@@ -31,6 +34,9 @@ pub struct OpenOptions {
     /// This is usually empty, in which case the node derives them from the transport's
     /// [`local_addrs`](TransportSender::local_addrs).
     pub advertise: Vec<SocketAddr>,
+    /// Receives the streams of a built-in transport. Not part of the API.
+    #[doc(hidden)]
+    pub streams: Offer,
 }
 
 impl OpenOptions {
@@ -46,6 +52,7 @@ impl OpenOptions {
             node_id: node_id.into(),
             listen: listen.into_iter().map(canonical).collect(),
             advertise: Vec::new(),
+            streams: Offer::default(),
         }
     }
 

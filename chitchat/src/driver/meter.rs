@@ -113,6 +113,14 @@ impl Meter {
         for (reason, times) in &stats.transport.identities_rejected {
             self.report(IDENTITIES_REJECTED, label_value(reason), *times);
         }
+
+        if stats.streams.opened > 0 {
+            self.report(STREAMS, "".into(), stats.streams.open as u64);
+            self.report(STREAMS_OPENED, "".into(), stats.streams.opened);
+        }
+        for (reason, times) in stats.streams.failures {
+            self.report(STREAM_FAILURES, reason, times);
+        }
     }
 
     fn report(&mut self, metric: Metric, label: Cow<'static, str>, value: u64) {

@@ -368,6 +368,7 @@ impl Driver {
             self.issue(claim, notary);
         }
 
+        self.shared.tell_streams(&outputs.publication);
         let Publication { member_events, before: previous_snapshot } = outputs.publication;
         drop(previous_snapshot);
         for transmit in outputs.transmits {

@@ -10,6 +10,7 @@ pub(crate) mod own_keys;
 pub(crate) mod readers;
 pub(crate) mod seeds;
 pub(crate) mod staleness;
+pub(crate) mod streams;
 pub(crate) mod synced;
 
 use std::collections::BTreeMap;

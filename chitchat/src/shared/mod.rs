@@ -10,6 +10,7 @@ mod lock;
 pub(crate) mod published;
 pub(crate) mod ring;
 pub(crate) mod seeds;
+mod streams;
 pub(crate) mod waiter;
 pub(crate) mod watcher;
 
@@ -21,6 +22,7 @@ use chitchat_protocol::__internal::{Draft, Writes};
 use chitchat_protocol::{
     ClusterStateSnapshot, Event, JoinStage, LeaveOutcome, Node, Timestamp, diff_members,
 };
+use chitchat_transport::__internal::streams::Streams;
 use chitchat_transport::TransportStats;
 use tokio::sync::{Notify, watch};
 
@@ -110,6 +112,8 @@ pub(crate) struct Shared {
     pub(crate) broadcasts: Broadcasts,
     pub(crate) span: tracing::Span,
     pub(crate) local_addrs: Vec<SocketAddr>,
+    /// The application's byte streams, if the transport has any.
+    pub(crate) streams: Option<Arc<Streams>>,
     stop: AtomicU8,
     /// Owned by the driver, so that the transport closes with it.
     transport: Weak<dyn Sender>,
@@ -151,6 +155,7 @@ impl Shared {
             broadcasts,
             span,
             local_addrs,
+            streams: None,
             stop: AtomicU8::new(RUN),
             transport,
             final_transport_stats: Mutex::default(),
@@ -267,6 +272,7 @@ impl Shared {
         if is_due_sooner {
             self.wake.notify_one();
         }
+        self.tell_streams(&publication);
         // The application has caused these events, so they are not rate-limited.
         self.span.in_scope(|| logging::write_events(&publication.member_events, [], |_| Some(0)));
         Ok(outcome)
@@ -276,6 +282,7 @@ impl Shared {
         let now = self.clock.now();
         let transport = self.transport_stats();
         let broadcasts = self.broadcasts.stats(now);
+        let streams = self.streams.as_ref().map(|streams| streams.stats()).unwrap_or_default();
 
         let Core { node, address_warnings, .. } = &*self.core_even_if_closed();
         let [ipv4, ipv6] = node.families(now);
@@ -283,6 +290,7 @@ impl Shared {
             ipv4,
             ipv6,
             broadcasts,
+            streams,
             lag: node.lag(),
             is_overloaded: node.is_overloaded(),
             address_warnings: address_warnings.clone(),

@@ -140,7 +140,8 @@ impl<A> Cluster<A> {
     /// Simulates the failure of a node's host.
     ///
     /// The node and its [tasks](TestNode::spawn) stop immediately, without leaving the cluster.
-    /// Messages in transit still arrive. You can also call this during a [pause](Self::pause).
+    /// Messages in transit still arrive, and its [streams](ChitchatHandle::connect) are reset. You
+    /// can also call this during a [pause](Self::pause).
     ///
     /// The host no longer responds, so peers detect the failure by a timeout. For a host that stays
     /// up, see [`crash_process`](Self::crash_process).
@@ -204,7 +205,8 @@ impl<A> Cluster<A> {
     /// Pauses a node and its [tasks](TestNode::spawn) until [`resume`](Self::resume) is called.
     ///
     /// This simulates `SIGSTOP`, the migration of a virtual machine, or a long garbage collection.
-    /// Their timers continue, and messages are queued until the queue is full.
+    /// Their timers continue, and messages are queued until the queue is full. Its
+    /// [streams](ChitchatHandle::connect) stall, whichever task uses them.
     ///
     /// Calls that the test makes on the node's handle still work.
     #[track_caller]
@@ -213,6 +215,7 @@ impl<A> Cluster<A> {
         assert!(!run.paused, "{} is already paused", node_id(node));
         run.paused = true;
         run.node.process.pause();
+        self.network.pause_streams_at(addr_of(node), true);
         self.history.done(format!("{} is paused", node_id(node)));
     }
 
@@ -223,6 +226,7 @@ impl<A> Cluster<A> {
         assert!(run.paused, "{} is not paused", node_id(node));
         run.paused = false;
         run.node.process.resume();
+        self.network.pause_streams_at(addr_of(node), false);
         self.history.done(format!("{} resumes", node_id(node)));
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chitchat_protocol::{Counters, FamilyStatus, TransferStatus};
-use chitchat_transport::{Report, SendError, TransportStats};
+use chitchat_transport::{Report, SendError, StreamStats, TransportStats};
 use serde::{Deserialize, Serialize};
 
 /// A node's counters since startup, and its current gauges.
@@ -42,6 +42,8 @@ pub struct Stats {
     pub ipv6: Option<FamilyStatus>,
     /// Broadcast counters and remaining capacity.
     pub broadcasts: BroadcastStats,
+    /// The application's [streams](crate::ChitchatHandle::connect), and their failures.
+    pub streams: StreamStats,
     /// The recent average delay of this node's timers, capped at half a gossip interval.
     ///
     /// A single pause is excluded. A lagging node takes longer to mark members dead.
@@ -216,6 +218,7 @@ impl Tallies {
             is_overloaded: false,
             address_warnings: Vec::new(),
             broadcasts: BroadcastStats::default(),
+            streams: StreamStats::default(),
             send_errors: SendErrors {
                 queue_full: self.send_queue_full.get(),
                 too_large: self.send_too_large.get(),

@@ -11,6 +11,7 @@ use chitchat_transport::connections::{ConnectError, Established, Hub};
 use quinn::{Endpoint, Side};
 use tokio::time::Instant;
 
+use crate::application::Purpose;
 use crate::busy::FIRST_ID_LEN;
 use crate::ending::handshake_failed;
 use crate::protocol::{Observer, Quic, mtu, verify};
@@ -42,7 +43,18 @@ pub(crate) async fn dial<P: Includes<Quic>>(
         mtu::examine(hub, local, addr);
     }
 
-    connect(hub, &endpoint, addr, expected).await
+    connect(hub, &endpoint, addr, expected, Purpose::Gossip).await
+}
+
+/// Like [`dial`], for an application's stream.
+pub(crate) async fn dial_stream<P: Includes<Quic>>(
+    hub: &Hub<P>,
+    addr: SocketAddr,
+    node_id: Arc<str>,
+) -> Result<Established<P>, ConnectError> {
+    let local = hub.local_for(addr).ok_or(NO_SOCKET)?;
+    let endpoint = hub.protocol.part().endpoint(local).ok_or(NO_SOCKET)?;
+    connect(hub, &endpoint, addr, Some(node_id), Purpose::Stream).await
 }
 
 /// Connects to any node at `addr`, from a new port.
@@ -51,7 +63,7 @@ pub(crate) async fn dial_afresh<P: Includes<Quic>>(
     addr: SocketAddr,
 ) -> Result<Established<P>, ConnectError> {
     let endpoint = spare_endpoint(hub, addr)?;
-    connect(hub, &endpoint, addr, None).await
+    connect(hub, &endpoint, addr, None, Purpose::Gossip).await
 }
 
 /// Connects to `addr`. `expected` is the node that must be there, if known.
@@ -60,16 +72,19 @@ async fn connect<P: Includes<Quic>>(
     endpoint: &Endpoint,
     addr: SocketAddr,
     expected: Option<Arc<str>>,
+    purpose: Purpose,
 ) -> Result<Established<P>, ConnectError> {
     let quic = hub.protocol.part();
     let was_busy = Backoffs::of(&hub.connections()).was_busy(addr);
     let is_slow = was_busy || quic.stalls.persist();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
-    let mut config = quic.setup.client(&credentials, &rejection, is_slow).map_err(dial_error)?;
+    let mut config =
+        quic.setup.client(&credentials, &rejection, purpose, is_slow).map_err(dial_error)?;
 
     // Choose the first connection id here, so that a "busy" answer can be matched to this dial.
     let first_id = connection_ids(quic.network.as_deref(), FIRST_ID_LEN).generate_cid();
+    let first_id = purpose.mark(first_id);
     config.initial_dst_cid_provider(Arc::new(move || first_id));
     let failure = quic.dial_failure(first_id, addr);
 

@@ -40,6 +40,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chitchat_tls::TlsConfig;
+use chitchat_transport::__internal::offer_streams;
 use chitchat_transport::connections::{ConnectionConfig, ConnectionSender, Hub, OpenSockets};
 use chitchat_transport::{Inbox, OpenError, OpenOptions, SettingError, Transport};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -147,9 +148,11 @@ impl TunnelTransport {
         let busy_responses = Arc::new(Semaphore::new(config.max_handshakes));
         let tunnel = Tunnel { security: Security::Tls(tls), connector, routing, busy_responses };
         let sockets = OpenSockets::default();
-        let (hub, inbox) = Hub::new(tunnel, config, options.node_id, locals, sockets, 0);
+        let (hub, inbox) =
+            Hub::new(tunnel, config, Arc::clone(&options.node_id), locals, sockets, 0);
 
         let sender = ConnectionSender::start(Arc::clone(&hub))?;
+        offer_streams(&hub, &options);
         acceptor.attach(&hub);
         Ok((sender, inbox))
     }

@@ -6,15 +6,19 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chitchat_tls::{NodeTls, escape_untrusted};
+use chitchat_transport::__internal::streams::Io;
 use chitchat_transport::__internal::{PartLink, catch_panic};
 use chitchat_transport::UnreachableReason;
-use chitchat_transport::connections::{ConnectError, End, Established, Hub, Link, Links, Protocol};
+use chitchat_transport::connections::{
+    Carrier, ConnectError, End, Established, Hub, Link, Links, Protocol,
+};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::TunnelError;
 use super::connector::{Connector, Routing, Target};
 use super::stream::{BoxedStream, PendingStream};
+use crate::application;
 use crate::greeting::{greet, greet_client};
 use crate::link::{TcpWire, drive, ping_if_silent};
 use crate::preface::Preface;
@@ -53,6 +57,30 @@ impl Protocol for Tunnel {
         let own = preface(&hub, addr);
         let greeting = greet(stream, &hub.protocol.security, &own, addr, expected.as_ref());
         Box::pin(greeting).await.map_err(escaped)
+    }
+
+    async fn dial_stream(
+        hub: Arc<Hub<Self>>,
+        addr: SocketAddr,
+        _: Carrier,
+        node_id: Arc<str>,
+    ) -> Result<Established<Self>, ConnectError> {
+        let stream = open_stream(&hub, addr, Some(Arc::clone(&node_id))).await.map_err(escaped)?;
+        hub.dial_answered(addr);
+
+        let greeting = application::greet(stream, &hub.protocol.security, addr, &node_id);
+        Box::pin(greeting).await.map_err(escaped)
+    }
+
+    fn is_stream((stream, _): &Self::Stream) -> bool {
+        application::is_stream(stream)
+    }
+
+    async fn into_stream(
+        _: Arc<Hub<Self>>,
+        (stream, _): Self::Stream,
+    ) -> std::io::Result<Box<dyn Io>> {
+        application::into_io(stream)
     }
 
     async fn carry(

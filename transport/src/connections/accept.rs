@@ -19,6 +19,7 @@ use crate::connections::admission::{Place, Verdict};
 use crate::connections::hub::Hub;
 use crate::connections::limiter::{LONGEST_WAIT, Permit, Priority};
 use crate::connections::protocol::{ConnectError, Established, Protocol};
+use crate::connections::streams;
 
 /// The timeout for a client's handshake.
 ///
@@ -102,6 +103,16 @@ impl<P: Protocol> Hub<P> {
             drop(permit);
 
             match outcome {
+                // The place bounds the streams that have no answer yet. A refusal frees it too, so
+                // that a caller's retries cannot use up the places that its gossip needs.
+                Ok(Ok(established)) if P::is_stream(&established.stream) => {
+                    let accept = Box::pin(streams::accept(&hub, established));
+                    return tokio::select! {
+                        biased;
+                        _ = timeout(HANDSHAKE_TIMEOUT, accept) => {}
+                        () = place.lost() => {}
+                    };
+                }
                 Ok(Ok(established)) => {
                     if hub.add_link(established, None, begun.elapsed()).is_some() {
                         return;

@@ -22,6 +22,9 @@ const CONNECTION_BURST: u32 = 32;
 /// How many connections a peer may open per second after a burst. A closed connection still takes
 /// memory for up to a second, so this bounds how many of them one peer can pile up.
 const CONNECTIONS_PER_SECOND: u32 = 16;
+/// How many streams a peer may open in a burst, and then per second. That is about what one core
+/// handles, so it only bounds how many closed connections one peer can pile up.
+const STREAMS_PER_SECOND: u32 = 1_024;
 /// The maximum number of tracked peers, well above the default `max_connections`. An evicted peer
 /// starts again with full buckets.
 const MAX_PEERS: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not zero");
@@ -33,6 +36,18 @@ pub(crate) struct PeerBuckets {
     pub(crate) connections: SharedBucket,
     /// Limits its messages.
     pub(crate) bucket: SharedBucket,
+    /// Limits its new streams, once it has opened one.
+    streams: Option<SharedBucket>,
+}
+
+impl PeerBuckets {
+    fn full() -> Self {
+        Self {
+            connections: SharedBucket::new(CONNECTION_BURST, CONNECTIONS_PER_SECOND),
+            bucket: SharedBucket::new(MESSAGE_BURST, MESSAGES_PER_SECOND),
+            streams: None,
+        }
+    }
 }
 
 /// The buckets of each node id.
@@ -51,19 +66,23 @@ impl Default for RateLimits {
 impl RateLimits {
     /// Returns the buckets of a node, which start out full.
     pub(crate) fn of(&self, node_id: &Arc<str>) -> PeerBuckets {
+        lock(&self.0).get_or_insert(Arc::clone(node_id), PeerBuckets::full).clone()
+    }
+
+    /// Returns the bucket for the streams that a node opens.
+    pub(crate) fn of_streams(&self, node_id: &Arc<str>) -> SharedBucket {
         let mut peers = lock(&self.0);
-        let full = || PeerBuckets {
-            connections: SharedBucket::new(CONNECTION_BURST, CONNECTIONS_PER_SECOND),
-            bucket: SharedBucket::new(MESSAGE_BURST, MESSAGES_PER_SECOND),
-        };
-        peers.get_or_insert(Arc::clone(node_id), full).clone()
+        let buckets = peers.get_or_insert_mut(Arc::clone(node_id), PeerBuckets::full);
+        let full = || SharedBucket::new(STREAMS_PER_SECOND, STREAMS_PER_SECOND);
+        buckets.streams.get_or_insert_with(full).clone()
     }
 
     /// Drops the buckets that are full and unused. New ones would be no different.
     pub(crate) fn forget_unused(&self, now: Instant) {
         let mut peers = lock(&self.0);
-        peers.retain(|_, buckets| {
-            !(buckets.bucket.is_unused(now) && buckets.connections.is_unused(now))
+        peers.retain(|_, PeerBuckets { connections, bucket, streams }| {
+            let mut all = [&*connections, &*bucket].into_iter().chain(streams.as_ref());
+            !all.all(|bucket| bucket.is_unused(now))
         });
     }
 }

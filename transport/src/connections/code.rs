@@ -137,6 +137,12 @@ pub fn alert_in_words(alert: u8) -> std::sync::Arc<str> {
     format!("{cause} (TLS alert {alert})").into()
 }
 
+/// Returns whether a peer's reason is the alert `no_application_protocol` (RFC 7301, section 3.2).
+#[cfg(feature = "tls")]
+pub(crate) fn is_unknown_protocol(reason: &str) -> bool {
+    *reason == *alert_in_words(120)
+}
+
 impl fmt::Display for CloseCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::settings::{SettingError, check_settings, setting_millis};
+use crate::streams::StreamLimits;
 
 /// The maximum size of any message, in bytes, as fixed by the wire format.
 ///
@@ -79,6 +80,16 @@ pub struct ConnectionConfig {
     ///
     /// Default: 32. Limits: 1 to [`max_handshakes`](Self::max_handshakes).
     pub max_handshakes_per_network: usize,
+    /// Maximum number of the application's streams, incoming and outgoing together.
+    ///
+    /// Default: 4,096. Limits: 1 to 1,048,576. Over TCP, at most a quarter of the files that the
+    /// process may open.
+    pub max_streams: usize,
+    /// Maximum number of those streams with one peer.
+    ///
+    /// Default: 256. Limits: 1 to 1,048,576. Over TCP, at most an eighth of the files that the
+    /// process may open.
+    pub max_streams_per_peer: usize,
 }
 
 impl Default for ConnectionConfig {
@@ -96,6 +107,8 @@ impl Default for ConnectionConfig {
             keep_alive: None,
             max_handshakes: 1_024,
             max_handshakes_per_network: 32,
+            max_streams: StreamLimits::DEFAULT.total,
+            max_streams_per_peer: StreamLimits::DEFAULT.per_peer,
         }
     }
 }
@@ -131,6 +144,8 @@ impl ConnectionConfig {
                 self.max_handshakes_per_network,
                 1..=self.max_handshakes,
             ),
+            ("max_streams", self.max_streams, 1..=1 << 20),
+            ("max_streams_per_peer", self.max_streams_per_peer, 1..=1 << 20),
         ])
     }
 }
@@ -143,7 +158,7 @@ mod tests {
     fn every_setting_is_checked_and_the_error_says_what_is_allowed() {
         assert_eq!(ConnectionConfig::default().validate(), Ok(()));
         type Spoil = fn(&mut ConnectionConfig);
-        let wrong: [(&str, Spoil); 12] = [
+        let wrong: [(&str, Spoil); 14] = [
             ("max_message_len", |config| config.max_message_len = MESSAGE_LIMIT + 1),
             ("preferred_message_len", |config| config.preferred_message_len = 1_023),
             ("send_queue_bytes", |config| config.send_queue_bytes = 1),
@@ -156,6 +171,8 @@ mod tests {
             ("keep_alive", |config| config.keep_alive = Some(Duration::from_secs(31))),
             ("max_handshakes", |config| config.max_handshakes = 0),
             ("max_handshakes_per_network", |config| config.max_handshakes_per_network = 2_000),
+            ("max_streams", |config| config.max_streams = 0),
+            ("max_streams_per_peer", |config| config.max_streams_per_peer = 0),
         ];
         for (setting, spoil) in wrong {
             let mut config = ConnectionConfig::default();

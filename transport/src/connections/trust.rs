@@ -24,6 +24,7 @@ use crate::connections::hub::Hub;
 use crate::connections::link::{Link, RemoteNode};
 use crate::connections::lock;
 use crate::connections::protocol::{Links, Protocol, Wire};
+use crate::streams::Standing;
 use crate::{CredentialsReport, EventSink, Report};
 
 /// The longest time between two checks for expired certificates and connections to replace, and so
@@ -94,6 +95,15 @@ impl Proof {
         }
 
         credentials.authorize(&self.chain, self.role, now, Some(&self.identity.node_id)).map(drop)
+    }
+
+    /// Returns what these credentials mean for the connection of a stream.
+    pub(crate) fn standing(&self, credentials: &Credentials) -> Standing {
+        match self.verify_again(credentials) {
+            Err(error) => Standing::Untrusted(error.to_string().into()),
+            Ok(()) if self.leaf_epoch != credentials.leaf_epoch() => Standing::Renewed,
+            Ok(()) => Standing::Current,
+        }
     }
 }
 
@@ -193,6 +203,9 @@ async fn enforce<P: Protocol>(hub: Arc<Hub<P>>, tls: NodeTls) {
 
         for link in replacements.due(&links, &credentials, now) {
             hub.connections().retire(&link, now);
+        }
+        if let Some(streams) = hub.streams.get() {
+            streams.apply_credentials();
         }
     }
 }

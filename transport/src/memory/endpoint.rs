@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::inbound::Inbound;
 use crate::inbox::InboxLimits;
 use crate::stats::TransportStats;
+use crate::streams::Streams;
 
 /// Bytes charged for each entry on top of its length. The same as in the real inbox, so that
 /// `InboxLimits` counts the same bytes in tests.
@@ -71,6 +72,8 @@ pub(super) struct Endpoint {
     pub(super) receiver_dropped: bool,
     /// Wakes the receiver when an entry is queued, or the endpoint closes.
     pub(super) wake: Arc<Notify>,
+    /// Dangling if the transport has no streams.
+    pub(super) streams: Weak<Streams>,
     queue: BinaryHeap<Reverse<Scheduled>>,
     /// The sum of the costs in `queue`.
     queued_bytes: usize,
@@ -92,6 +95,7 @@ impl Endpoint {
             closed: false,
             receiver_dropped: false,
             wake: Arc::new(Notify::new()),
+            streams: Weak::new(),
             queue: BinaryHeap::new(),
             queued_bytes: 0,
             limits,

@@ -4,7 +4,7 @@
 //!
 //! All randomness comes from one seed, and time from tokio. So in a single-threaded runtime with
 //! paused time (`#[tokio::test(start_paused = true)]`), a test is deterministic, and hours take
-//! milliseconds. There are no background tasks: messages wait in the receiver's bounded queue until
+//! milliseconds. Messages need no background tasks: they wait in the receiver's bounded queue until
 //! they are due.
 //!
 //! A node follows paused time only if you call `tokio_clock()` on its `ChitchatConfigBuilder`.
@@ -32,6 +32,8 @@ mod conditions;
 mod connections;
 mod endpoint;
 mod network;
+mod pipes;
+mod streams;
 mod transport;
 
 #[cfg(test)]
@@ -67,7 +69,9 @@ impl MemoryNetwork {
 
     /// Changes the conditions for all messages that are sent from now on.
     pub fn set_conditions(&self, conditions: Conditions) {
-        self.lock().conditions = conditions;
+        let mut state = self.lock();
+        state.conditions = conditions;
+        state.revive_pipes();
     }
 
     /// Changes the conditions for messages from addresses in `from` to addresses in `to`.
@@ -89,6 +93,7 @@ impl MemoryNetwork {
                 None => state.links.remove(&pair),
             };
         }
+        state.revive_pipes();
     }
 
     /// Drops all messages from addresses in `from` to addresses in `to`.
@@ -113,6 +118,7 @@ impl MemoryNetwork {
                 state.blocked.remove(&(*from, *to));
             }
         }
+        state.revive_pipes();
     }
 
     /// Drops all messages between the two sets of addresses, in both directions.
@@ -136,9 +142,23 @@ impl MemoryNetwork {
         self.lock().down.insert(crate::canonical(addr));
     }
 
+    /// Stops or resumes the streams of the transport at `addr`, as if its process were paused.
+    #[doc(hidden)]
+    pub fn pause_streams_at(&self, addr: SocketAddr, is_paused: bool) {
+        let mut state = self.lock();
+        if is_paused {
+            state.paused.insert(crate::canonical(addr));
+        } else {
+            state.paused.remove(&crate::canonical(addr));
+        }
+        state.revive_pipes();
+    }
+
     /// Removes all blocks and partitions.
     pub fn heal(&self) {
-        self.lock().blocked.clear();
+        let mut state = self.lock();
+        state.blocked.clear();
+        state.revive_pipes();
     }
 
     /// Returns the counters of the whole network.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,11 +17,13 @@ use tokio::time::Instant;
 use super::conditions::{Conditions, NetworkStats};
 use super::connections::{Connections, repaired};
 use super::endpoint::{Endpoint, Next};
+use super::pipes::{Party, Pipes};
 use crate::addr::{AddressFamily, canonical};
 use crate::destination::{Destination, ReplyPath};
 use crate::error::{OpenError, SendError};
 use crate::inbound::{Inbound, InboundMessage, Report, UnreachableReason};
 use crate::inbox::InboxLimits;
+use crate::streams::Streams;
 
 /// The first port assigned for port 0. It is below the ephemeral range of operating systems, so
 /// that a mix-up with a real socket stands out.
@@ -41,7 +44,10 @@ pub(super) struct NetworkState {
     pub(super) down: HashSet<SocketAddr>,
     /// Pairs of addresses with their own conditions, in this direction.
     pub(super) links: HashMap<(SocketAddr, SocketAddr), Conditions>,
+    /// Addresses whose streams neither read nor write, until a transport binds them.
+    pub(super) paused: HashSet<SocketAddr>,
     pub(super) connections: Connections,
+    pub(super) pipes: Pipes,
     /// Until when the link to each receiver is busy, if its rate is limited.
     busy_until: BTreeMap<EndpointId, Instant>,
     rng: SmallRng,
@@ -63,7 +69,9 @@ impl NetworkState {
             refusing: HashSet::new(),
             down: HashSet::new(),
             links: HashMap::new(),
+            paused: HashSet::new(),
             connections: Connections::default(),
+            pipes: Pipes::default(),
             busy_until: BTreeMap::new(),
             rng: SmallRng::seed_from_u64(seed),
             endpoints: BTreeMap::new(),
@@ -123,6 +131,7 @@ impl NetworkState {
             self.listeners.insert(*addr, (id, index));
             self.refusing.remove(addr);
             self.down.remove(addr);
+            self.paused.remove(addr);
         }
         self.endpoints.insert(id, Endpoint::new(bound, network, max_message_len, limits));
         Ok(id)
@@ -214,7 +223,11 @@ impl NetworkState {
     ///
     /// Without a reply path, this picks the first target to which the network would deliver now,
     /// and otherwise the first of a supported family.
-    fn route(&self, id: EndpointId, to: &Destination) -> Option<(SocketAddr, SocketAddr)> {
+    pub(super) fn route(
+        &self,
+        id: EndpointId,
+        to: &Destination,
+    ) -> Option<(SocketAddr, SocketAddr)> {
         let own = &self.endpoints.get(&id)?.network;
         if let Some(path) = to.reply_path() {
             let index = usize::try_from(path.token()).ok()?;
@@ -245,7 +258,7 @@ impl NetworkState {
         target: SocketAddr,
         message: Bytes,
     ) {
-        let link = self.links.get(&(source, target)).unwrap_or(&self.conditions);
+        let link = self.link(source, target);
         let is_connected = self.connections.are_used_by(id);
         let packet_loss = link.loss;
         let conditions = if is_connected { repaired(link) } else { link.clone() };
@@ -377,6 +390,65 @@ impl NetworkState {
     /// run.
     fn chance(&mut self, probability: f64) -> bool {
         probability > 0.0 && (probability >= 1.0 || self.rng.random_bool(probability))
+    }
+}
+
+/// What the connections of streams need.
+impl NetworkState {
+    /// Returns the endpoint that listens at `addr`, and its streams if it has any.
+    pub(super) fn streams_at(
+        &self,
+        addr: SocketAddr,
+    ) -> Option<(EndpointId, Option<Arc<Streams>>)> {
+        let (id, _) = self.listeners.get(&addr)?;
+        Some((*id, self.endpoints.get(id)?.streams.upgrade()))
+    }
+
+    pub(super) fn is_paused(&self, addr: SocketAddr) -> bool {
+        self.paused.contains(&addr)
+    }
+
+    /// Draws the duration of a round trip, or returns `None` if there would be no response.
+    pub(super) fn round_trip(&mut self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
+        if self.is_broken(from, to) || self.down.contains(&to) || self.is_paused(from) {
+            return None;
+        }
+        Some(self.transit_time(from, to) + self.transit_time(to, from))
+    }
+
+    /// Sends `len` bytes, and returns when they arrive, or `None` if the path is broken.
+    pub(super) fn transmit(&mut self, from: Party, to: Party, len: usize) -> Option<Instant> {
+        if self.is_broken(from.1, to.1) {
+            return None;
+        }
+
+        let passed_at = self.pass_link(to.0, len, &repaired(self.link(from.1, to.1)))?;
+        Some(passed_at + self.transit_time(from.1, to.1))
+    }
+
+    /// Returns until when a sender has to wait, because the queue of a limited link is full.
+    pub(super) fn congested_until(&self, from: Party, to: Party) -> Option<Instant> {
+        let link = self.link(from.1, to.1);
+        let until = link.rate.and(self.busy_until.get(&to.0))?.checked_sub(link.max_queue_delay)?;
+        (until > Instant::now()).then_some(until)
+    }
+
+    /// Returns whether either direction passes nothing, which stops a connection in both.
+    fn is_broken(&self, one: SocketAddr, other: SocketAddr) -> bool {
+        [(one, other), (other, one)]
+            .into_iter()
+            .any(|(from, to)| self.blocked.contains(&(from, to)) || self.link(from, to).loss >= 1.0)
+    }
+
+    /// Draws the latency of a packet, which takes another round trip if it is lost.
+    fn transit_time(&mut self, from: SocketAddr, to: SocketAddr) -> Duration {
+        let link = self.link(from, to).clone();
+        let trips = if self.chance(link.loss) { 3 } else { 1 };
+        self.latency(&link) * trips
+    }
+
+    fn link(&self, from: SocketAddr, to: SocketAddr) -> &Conditions {
+        self.links.get(&(from, to)).unwrap_or(&self.conditions)
     }
 }
 

@@ -7,15 +7,16 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::MemoryNetwork;
 use super::endpoint::Next;
 use super::network::EndpointId;
+use super::{MemoryNetwork, streams};
 use crate::contract::{OpenOptions, Transport, TransportReceiver, TransportSender};
 use crate::destination::Destination;
 use crate::error::{OpenError, SendError};
 use crate::inbound::Inbound;
 use crate::inbox::InboxLimits;
 use crate::stats::TransportStats;
+use crate::streams::Streams;
 
 /// Connects a node to a [`MemoryNetwork`].
 ///
@@ -50,6 +51,9 @@ impl MemoryTransport {
     /// round trip for the handshake. One that the network loses arrives a round trip late. A
     /// limited [rate](super::Conditions::rate) delays messages instead of dropping them. A block in
     /// either direction drops them in both, as a broken connection does.
+    ///
+    /// This also enables the node's `listen` and `connect`. Their streams follow the same rules, but
+    /// the bytes that a block holds up arrive when it is removed, unless the stream has timed out.
     #[must_use]
     pub fn with_connections(self) -> Self {
         let queue = InboxLimits { bytes: 16 << 20, ..self.queue };
@@ -97,8 +101,9 @@ impl Transport for MemoryTransport {
             (id, wake.unwrap_or_default())
         };
 
+        let streams = peer_capacity.and_then(|_| streams::offer(&network, id, &options));
         let receiver = MemoryReceiver { network: network.clone(), id, wake };
-        Ok((MemorySender { network, id, preferred, max, peer_capacity }, receiver))
+        Ok((MemorySender { network, id, preferred, max, peer_capacity, streams }, receiver))
     }
 }
 
@@ -110,6 +115,7 @@ pub struct MemorySender {
     preferred: usize,
     max: usize,
     peer_capacity: Option<usize>,
+    streams: Option<Arc<Streams>>,
 }
 
 impl MemorySender {
@@ -122,6 +128,13 @@ impl MemorySender {
     pub fn network_addrs(&self) -> Vec<SocketAddr> {
         let mut state = self.network.lock();
         state.endpoint(self.id).map(|endpoint| endpoint.network.clone()).unwrap_or_default()
+    }
+
+    fn close_now(&self) {
+        if let Some(streams) = &self.streams {
+            streams.close_now();
+        }
+        self.network.lock().close(self.id);
     }
 }
 
@@ -156,13 +169,16 @@ impl TransportSender for MemorySender {
     }
 
     async fn close(&self) {
-        self.network.lock().close(self.id);
+        if let Some(streams) = &self.streams {
+            streams.flush().await;
+        }
+        self.close_now();
     }
 }
 
 impl Drop for MemorySender {
     fn drop(&mut self) {
-        self.network.lock().close(self.id);
+        self.close_now();
     }
 }
 

@@ -46,9 +46,14 @@ impl<P: Protocol> Hub<P> {
         // Every caller takes these steps, because an earlier one may have been cancelled.
         let is_closing = *self.phase.borrow() == Phase::Closing;
         if is_closing {
-            // Messages that are not sent in time are lost.
+            // Messages and bytes that are not sent in time are lost.
             let is_flushed = || self.connections().is_flushed(FLUSH_TIMEOUT, &self.attempts);
-            let _ = timeout(FLUSH_TIMEOUT, poll_until(is_flushed)).await;
+            let streams = async {
+                if let Some(streams) = self.streams.get() {
+                    streams.flush().await;
+                }
+            };
+            let _ = tokio::join!(timeout(FLUSH_TIMEOUT, poll_until(is_flushed)), streams);
 
             self.close_connections();
             let closed = self.protocol.close(CloseCode::ShuttingDown);
@@ -78,6 +83,10 @@ impl<P: Protocol> Hub<P> {
     /// Tells all connections to close, and accepts nothing more from peers. The tasks continue.
     fn close_connections(&self) {
         self.phase.send_replace(Phase::Closed);
+        if let Some(streams) = self.streams.get() {
+            streams.close_now();
+        }
+
         let unsent = self.connections().close(CloseCode::ShuttingDown);
         self.sink.counters.dropped_sending.add(unsent as u64);
         self.sink.close();

@@ -1,0 +1,100 @@
+//! The services that a node listens for, each with a queue of incoming streams.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::mpsc;
+
+use super::error::StreamError;
+use super::handshake::Answer;
+use super::signal::Signal;
+use super::stream::Stream;
+use crate::sync::lock;
+
+/// How many streams may wait for a listener, as in the traditional backlog of a socket.
+pub(super) const QUEUE_LEN: usize = 128;
+
+/// The queue of each service.
+#[derive(Default)]
+pub(super) struct Services(Mutex<HashMap<Arc<str>, mpsc::Sender<Stream>>>);
+
+/// Room for one stream in the queue of a service.
+pub(super) struct QueuePlace(mpsc::OwnedPermit<Stream>);
+
+impl Services {
+    pub(super) fn listen(
+        self: &Arc<Self>,
+        service: Arc<str>,
+        closed: Arc<Signal>,
+    ) -> Result<Listener, StreamError> {
+        let mut queues = lock(&self.0);
+        if queues.contains_key(&service) {
+            return Err(StreamError::AlreadyListening { service });
+        }
+
+        let (sender, queue) = mpsc::channel(QUEUE_LEN);
+        queues.insert(Arc::clone(&service), sender);
+        Ok(Listener { services: Arc::clone(self), service, queue, closed })
+    }
+
+    /// Reserves room for a stream, or returns the refusal.
+    pub(super) fn reserve(&self, service: &str) -> Result<QueuePlace, Answer> {
+        let sender = lock(&self.0).get(service).cloned().ok_or(Answer::NoSuchService)?;
+        sender.try_reserve_owned().map(QueuePlace).map_err(|_| Answer::Busy)
+    }
+}
+
+impl QueuePlace {
+    pub(super) fn queue(self, stream: Stream) {
+        // If the listener is dropped first, a clean end would look like an empty response.
+        stream.channel().set_unfinished(true);
+        self.0.send(stream);
+    }
+}
+
+/// Receives the streams of one service.
+pub struct Listener {
+    services: Arc<Services>,
+    service: Arc<str>,
+    queue: mpsc::Receiver<Stream>,
+    closed: Arc<Signal>,
+}
+
+impl Listener {
+    /// Waits for the next stream. This is cancel-safe.
+    pub async fn accept(&mut self) -> Result<Stream, StreamError> {
+        loop {
+            let stream = tokio::select! {
+                biased;
+                () = self.closed.wait() => None,
+                stream = self.queue.recv() => stream,
+            };
+            let stream = stream.ok_or(StreamError::Closed)?;
+
+            let is_cut = stream.channel().is_cut();
+            if !is_cut {
+                stream.channel().set_unfinished(false);
+                return Ok(stream);
+            }
+        }
+    }
+
+    /// Returns a future that completes when the transport begins to close.
+    pub fn closed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let closed = Arc::clone(&self.closed);
+        async move { closed.wait().await }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        lock(&self.services.0).remove(&self.service);
+    }
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listener").field("service", &self.service).finish_non_exhaustive()
+    }
+}
