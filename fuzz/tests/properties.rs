@@ -48,6 +48,12 @@ proptest! {
     }
 
     #[test]
+    fn any_peer_of_a_stream_is_read_as_specified(bytes in input(300)) {
+        let _lock = lock_heap();
+        chitchat_fuzz::stream_input(&bytes);
+    }
+
+    #[test]
     fn any_name_has_one_reading(bytes in input(200)) {
         let _lock = lock_heap();
         chitchat_fuzz::san(&bytes);

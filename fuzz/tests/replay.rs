@@ -165,3 +165,21 @@ fn kept_inputs_find_names_that_are_decoded_twice() {
         chitchat_fuzz::san_with(data, |template, uri| template.parse_san(&uri.replace("%25", "%")));
     });
 }
+
+#[test]
+fn kept_inputs_of_stream_input_do_no_harm() {
+    replay("stream_input", chitchat_fuzz::stream_input);
+}
+
+#[test]
+fn kept_inputs_of_stream_input_detect_a_wrong_end_and_a_lost_byte() {
+    let _lock = lock_heap();
+    let damages: [fn(&mut chitchat_fuzz::Received); 2] =
+        [|received| received.has_ended = true, |received| _ = received.bytes.pop()];
+
+    for damage in damages {
+        let target = |data: &[u8]| chitchat_fuzz::stream_input_with(data, damage);
+        let failures = failures(kept("stream_input"), target);
+        assert!(failures.iter().any(|it| it.complaint.contains("differs from its specification")));
+    }
+}

@@ -16,7 +16,7 @@ use chitchat::tls::{
 use chitchat::transport::{OpenError, SendError};
 use chitchat::tunnel::AcceptError;
 use chitchat::udp::{PlainUdpConfig, PlainUdpTransport};
-use chitchat::{BroadcastError, CloseReason, ConfigError, ForgetError, SpawnError};
+use chitchat::{BroadcastError, CloseReason, ConfigError, ForgetError, SpawnError, StreamError};
 
 type Errors = Vec<Box<dyn Error>>;
 
@@ -80,6 +80,16 @@ fn calls() -> Errors {
         BroadcastError::TtlOutOfRange { ttl: Duration::ZERO, limit: Duration::from_secs(1) },
         BroadcastError::TooMany { max_count: 1, max_bytes: 1, retry_after: Duration::ZERO },
         chitchat::Error::Broadcast(BroadcastError::BadTopic),
+        StreamError::UnknownNode { node_id: "n".into() },
+        StreamError::Unreachable { node_id: "n".into(), reason: "timed out".into() },
+        StreamError::Rejected { node_id: "n".into(), reason: "revoked".into() },
+        StreamError::NoSuchService { node_id: "n".into(), service: "s".into() },
+        StreamError::Busy { node_id: "n".into() },
+        StreamError::UnsupportedByPeer { node_id: "n".into() },
+        StreamError::UnsupportedTransport,
+        StreamError::InvalidService { len: 0 },
+        StreamError::AlreadyListening { service: "s".into() },
+        StreamError::Closed,
         SendError::QueueFull,
         SendError::TooLarge { len: 2, limit: 1 },
         SendError::NoUsableAddress,

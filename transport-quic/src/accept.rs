@@ -8,7 +8,6 @@ use chitchat_transport::connections::{ConnectError, Established, Hub, Verdict};
 use chitchat_transport::{UnreachableReason, canonical};
 use quinn::{ConnectionId, Incoming, ServerConfig, Side};
 
-use crate::application::Purpose;
 use crate::ending::handshake_failed;
 use crate::protocol::{Listener, Quic, verify};
 use crate::quinn_tasks::guarded;
@@ -85,7 +84,7 @@ async fn accept_handshake<P: Includes<Quic>>(
     let quic = hub.protocol.part();
     let credentials = quic.tls.current();
     let rejection = RejectionSlot::default();
-    let purpose = Purpose::of(incoming.orig_dst_cid());
+    let purpose = quic.setup.purpose_of(incoming.orig_dst_cid());
     let mut config = (*config).clone();
     config.crypto =
         quic.setup.server_crypto(&credentials, &rejection, purpose).map_err(|error| {

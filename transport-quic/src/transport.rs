@@ -33,6 +33,7 @@ pub struct QuicTransport {
     identity: TlsConfig,
     pub(crate) config: QuicConfig,
     network: Option<Arc<dyn VirtualNetwork>>,
+    has_streams: bool,
 }
 
 impl QuicTransport {
@@ -41,7 +42,7 @@ impl QuicTransport {
     /// `identity` holds this node's certificate and the CAs that it trusts.
     #[must_use]
     pub fn new(identity: TlsConfig) -> Self {
-        Self { identity, config: QuicConfig::default(), network: None }
+        Self { identity, config: QuicConfig::default(), network: None, has_streams: true }
     }
 
     /// Creates the transport with the given settings.
@@ -51,7 +52,7 @@ impl QuicTransport {
     /// Returns a [`SettingError`] that names the first setting that is out of range.
     pub fn with_config(identity: TlsConfig, config: QuicConfig) -> Result<Self, SettingError> {
         config.validate()?;
-        Ok(Self { identity, config, network: None })
+        Ok(Self { config, ..Self::new(identity) })
     }
 }
 
@@ -61,6 +62,13 @@ impl QuicTransport {
 #[must_use]
 pub fn on_network(transport: QuicTransport, network: Arc<dyn VirtualNetwork>) -> QuicTransport {
     QuicTransport { network: Some(network), ..transport }
+}
+
+/// Makes `transport` reject the ALPN protocol of streams, as a release without them does.
+#[cfg(feature = "__test-hooks")]
+#[must_use]
+pub fn without_streams(transport: QuicTransport) -> QuicTransport {
+    QuicTransport { has_streams: false, ..transport }
 }
 
 fn config_error(error: impl std::error::Error + Send + Sync + 'static) -> OpenError {
@@ -99,7 +107,9 @@ impl QuicTransport {
         options.check_listen()?;
         let tls =
             self.identity.bind(&options.cluster_id, &options.node_id).map_err(config_error)?;
-        Ok(Quic::new(tls, Setup::new(&self.config), self.network.clone()))
+        let mut setup = Setup::new(&self.config);
+        setup.has_streams = self.has_streams;
+        Ok(Quic::new(tls, setup, self.network.clone()))
     }
 
     /// Starts a hub that accepts QUIC connections on the `bound` sockets.

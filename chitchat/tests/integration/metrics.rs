@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use chitchat::metrics::{
     ALL, CERTIFICATE_EXPIRY, CERTIFICATE_START, CRL_NEXT_UPDATE, GOSSIP_ROUNDS,
-    IDENTITIES_REJECTED, MESSAGES, Metric, MetricKind, NODES, SEND_ERRORS, TRANSPORT_FAILURES,
+    IDENTITIES_REJECTED, MESSAGES, Metric, MetricKind, NODES, SEND_ERRORS, STREAM_FAILURES,
+    STREAMS, STREAMS_OPENED, TRANSPORT_FAILURES,
 };
 use chitchat::transport::memory::MemoryNetwork;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -79,12 +80,15 @@ fn prometheus_gets_a_description_and_a_value_of_every_metric() {
     let page = page_of_two_nodes(PrometheusBuilder::new());
     let described: BTreeMap<&str, &str> =
         ALL.iter().map(|metric| (metric.name, metric.description)).collect();
-    // These only exist with certificates, or after errors.
+    // These only exist with certificates or streams, or after errors.
     let absent = [
         CERTIFICATE_EXPIRY,
         CERTIFICATE_START,
         CRL_NEXT_UPDATE,
         IDENTITIES_REJECTED,
+        STREAMS,
+        STREAMS_OPENED,
+        STREAM_FAILURES,
         TRANSPORT_FAILURES,
     ];
     let absent = BTreeSet::from(absent.map(|metric| metric.name));
@@ -129,6 +133,24 @@ fn counters_continue_when_a_node_restarts_in_the_same_process() {
             );
             assert!(rounds >= before + 100.0, "{before}, then {rounds}");
         }
+    });
+}
+
+#[test]
+fn streams_and_their_failures_are_counted() {
+    observed(PrometheusBuilder::new(), async |prometheus| {
+        let config = virtual_node("a").listen(["10.0.0.1:7280"]).build().unwrap();
+        let transport = MemoryNetwork::new(1).transport().with_connections();
+        let node = chitchat::spawn(config, transport).await.unwrap();
+        let _listener = node.listen("api").unwrap();
+        let _stream = node.connect("a", "api").await.unwrap();
+        node.connect("b", "api").await.unwrap_err();
+
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let page = Page(prometheus.render());
+        assert_eq!(page.get(STREAMS, "a", ""), 2.0);
+        assert_eq!(page.get(STREAMS_OPENED, "a", ""), 2.0);
+        assert_eq!(page.get(STREAM_FAILURES, "a", "unknown_node"), 1.0);
     });
 }
 

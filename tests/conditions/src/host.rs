@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use chitchat::__internal::with_wall_clock_ms;
-use chitchat::quic::__internal::on_network;
+use chitchat::quic::__internal::{on_network, without_streams};
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::transport::connections::ConnectionSender;
 use chitchat::transport::{Inbox, OpenOptions, Transport as _};
@@ -93,7 +93,16 @@ impl Host {
     ///
     /// If the host's port is taken.
     pub async fn open(&self, node_id: &str) -> (ConnectionSender, Inbox) {
-        let options = OpenOptions::new(CLUSTER, node_id, vec![self.addr()]);
+        self.open_on_port(node_id, PORT).await
+    }
+
+    /// Like [`Host::open`], on another port. With 0, it picks a free one.
+    ///
+    /// # Panics
+    ///
+    /// If the port is taken.
+    pub async fn open_on_port(&self, node_id: &str, port: u16) -> (ConnectionSender, Inbox) {
+        let options = OpenOptions::new(CLUSTER, node_id, vec![SocketAddr::new(self.ip, port)]);
         self.transport(QuicConfig::default()).open(options).await.expect("the transport opens")
     }
 
@@ -121,6 +130,26 @@ impl Host {
         quic: QuicConfig,
         configure: impl FnOnce(ChitchatConfigBuilder) -> ChitchatConfigBuilder,
     ) -> ChitchatHandle {
+        self.spawn_on(node_id, || self.transport(quic), configure)
+    }
+
+    /// Starts a node that rejects streams, as a release without them does.
+    ///
+    /// # Panics
+    ///
+    /// If the host's port is taken.
+    #[must_use]
+    pub fn spawn_without_streams(&self, node_id: &str) -> ChitchatHandle {
+        let transport = || without_streams(self.transport(QuicConfig::default()));
+        self.spawn_on(node_id, transport, |config| config)
+    }
+
+    fn spawn_on(
+        &self,
+        node_id: &str,
+        transport: impl FnOnce() -> QuicTransport,
+        configure: impl FnOnce(ChitchatConfigBuilder) -> ChitchatConfigBuilder,
+    ) -> ChitchatHandle {
         let elapsed_ms = self.network.started_at.elapsed().as_millis() as u64;
         let random_seed = self.network.state().next_seed();
         let builder = configure(ChitchatConfig::builder(CLUSTER, node_id));
@@ -131,7 +160,7 @@ impl Host {
             .build()
             .expect("the settings are valid");
 
-        without_yielding(chitchat::spawn(config, self.transport(quic))).expect("the node starts")
+        without_yielding(chitchat::spawn(config, transport())).expect("the node starts")
     }
 }
 

@@ -36,6 +36,7 @@ mod secure;
 mod secure_auto;
 mod secure_quic;
 mod secure_tcp;
+mod streams;
 
 /// Raises the soft limit of open files, which is 256 on a Mac. All tests share it, so each
 /// fixture that starts many nodes calls this first.

@@ -391,6 +391,16 @@ fn handshakes_leave_most_file_descriptors_to_others() {
     assert_eq!(handshakes, [1_024, 1_024, 128, 1]);
 }
 
+#[test]
+fn streams_leave_most_file_descriptors_to_others() {
+    let limits = [None, Some(1 << 20), Some(1_024), Some(0)].map(|open_files| {
+        let mut config = ConnectionConfig::default();
+        limit_streams(&mut config, open_files);
+        (config.max_streams, config.max_streams_per_peer)
+    });
+    assert_eq!(limits, [(4_096, 256), (4_096, 256), (256, 128), (1, 1)]);
+}
+
 /// A failed handshake may have cost as much CPU time as one that succeeds.
 #[tokio::test(start_paused = true)]
 async fn a_failed_handshake_keeps_its_place_for_a_second() {

@@ -151,6 +151,17 @@ impl TokenBucket {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn streams_have_a_limit_of_their_own() {
+        let (limits, node_id, now) = (RateLimits::default(), Arc::from("n"), Instant::now());
+        let opened = (0..).take_while(|_| limits.of_streams(&node_id).take(now).is_ok()).count();
+        assert_eq!(opened, 1_024);
+
+        limits.forget_unused(now);
+        assert!(limits.of_streams(&node_id).take(now).is_err());
+        assert!(limits.of(&node_id).connections.take(now).is_ok());
+    }
+
     #[test]
     fn a_new_connection_of_a_peer_gives_it_no_new_burst() {
         let limits = RateLimits::default();

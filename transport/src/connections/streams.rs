@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::connections::answer::Lane;
@@ -78,10 +79,12 @@ async fn dial<P: Protocol>(
 ) -> Result<Connection, StreamError> {
     let routes = routes(&hub, &node_id, &to);
     let mut errors = Vec::new();
-    let dial_at = |route| dial_route(Arc::clone(&hub), route, Arc::clone(&node_id));
+    let hurry = Arc::new(Notify::new());
+    let dial_at =
+        |route| dial_route(Arc::clone(&hub), route, Arc::clone(&node_id), Arc::clone(&hurry));
     let note_failure = |(addr, _), error| errors.push(explain(&node_id, addr, error));
 
-    let Some(established) = race(routes, None, dial_at, note_failure).await else {
+    let Some(established) = race(routes, Some(&hurry), dial_at, note_failure).await else {
         // What a node has answered says more than the silence of its other addresses.
         let error =
             errors.into_iter().min_by_key(|it| matches!(it, StreamError::Unreachable { .. }));
@@ -126,30 +129,40 @@ async fn dial_route<P: Protocol>(
     hub: Arc<Hub<P>>,
     route: Route,
     node_id: Arc<str>,
+    hurry: Arc<Notify>,
 ) -> Result<Established<P>, ConnectError> {
     for delay in REDIAL_DELAYS {
-        match dial_once(&hub, route, &node_id).await {
+        match dial_once(&hub, route, &node_id, &hurry).await {
             Err(ConnectError::Gone) => {}
             dialled => return dialled,
         }
         sleep(delay).await;
     }
-    dial_once(&hub, route, &node_id).await
+    dial_once(&hub, route, &node_id, &hurry).await
 }
 
+/// Runs one attempt. The report of a closed port may be forged, so it only starts the next route.
 async fn dial_once<P: Protocol>(
     hub: &Arc<Hub<P>>,
     (addr, carrier): Route,
     node_id: &Arc<str>,
+    hurry: &Notify,
 ) -> Result<Established<P>, ConnectError> {
     let lane = Arc::new(Lane::new(carrier));
     let dial = pin!(P::dial_stream(Arc::clone(hub), addr, carrier, Arc::clone(node_id)));
-
+    let mut attempt = pin!(attempt(hub, addr, Owner::Stream(Arc::clone(&lane)), dial));
     tokio::select! {
         biased;
-        dialled = attempt(hub, addr, Owner::Stream(Arc::clone(&lane)), dial) => dialled,
-        () = lane.refused.notified() => Err(ConnectError::Unreachable(UnreachableReason::PortClosed)),
+        dialled = &mut attempt => return dialled,
+        () = lane.refused.notified() => hurry.notify_one(),
     }
+
+    attempt.await.map_err(|error| match error {
+        ConnectError::Unreachable(UnreachableReason::TimedOut) => {
+            ConnectError::Unreachable(UnreachableReason::PortClosed)
+        }
+        error => error,
+    })
 }
 
 /// Converts the failure of a dial for the application.

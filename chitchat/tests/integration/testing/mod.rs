@@ -9,6 +9,7 @@ mod mistakes;
 mod network;
 mod only_seed;
 mod paused_leases;
+mod peer_streams;
 mod rough_starts;
 mod seeds;
 mod states;

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::gateway::{Gateway, Udp};
 use super::*;
+use crate::streams::harness::{call, serve_echo};
 
 /// Starts a node that advertises the address of its gateway.
 async fn start(
@@ -39,6 +40,28 @@ async fn synced_waits_for_a_seed_whose_port_forwards_only_tcp() {
     timeout(GUARD, node.synced()).await.unwrap().unwrap();
     assert_eq!(node.snapshot().node("seed").unwrap().get("key"), Some("value"));
     assert_eq!(node.stats().reports.unreachable, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_streams_work_while_udp_is_blocked() {
+    tokio::spawn(pace());
+    let ca = new_ca();
+    let (server, first) = start(&ca, "server", None).await;
+    let (client, second) = start(&ca, "client", Some(first.addr)).await;
+    let on_fallback = || client.stats().transport.peers_on_fallback;
+    until("both use QUIC", || client.snapshot().len() == 2 && on_fallback() == 0).await;
+    serve_echo(&server);
+    call(&client, "server").await;
+
+    // The first call is made before gossip has detected the block, and the second afterwards.
+    for gateway in [&first, &second] {
+        gateway.set_udp(Udp::Drop);
+    }
+    call(&client, "server").await;
+    until("gossip uses TCP", || on_fallback() == 1).await;
+    let begun = tokio::time::Instant::now();
+    call(&client, "server").await;
+    assert!(begun.elapsed() < Duration::from_millis(250), "it has waited for QUIC");
 }
 
 #[tokio::test(start_paused = true)]
