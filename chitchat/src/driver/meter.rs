@@ -114,11 +114,10 @@ impl Meter {
             self.report(IDENTITIES_REJECTED, label_value(reason), *times);
         }
 
-        if stats.streams.opened > 0 {
-            self.report(STREAMS, "".into(), stats.streams.open as u64);
-            self.report(STREAMS_OPENED, "".into(), stats.streams.opened);
-        }
-        for (reason, times) in stats.streams.failures {
+        // One reason is always there, so that the metric exists without ten series for every node.
+        let mut stream_failures = stats.streams.failures;
+        stream_failures.entry("lost".into()).or_default();
+        for (reason, times) in stream_failures {
             self.report(STREAM_FAILURES, reason, times);
         }
     }
@@ -232,6 +231,8 @@ fn samples(statuses: &[NodeStatus], stats: &Stats) -> impl Iterator<Item = Sampl
         ),
         (CONNECTIONS, "", transport.connections as u64),
         (CONNECTIONS_OPENED, "", transport.connections_opened),
+        (STREAMS, "", stats.streams.open as u64),
+        (STREAMS_OPENED, "", stats.streams.opened),
         (PEERS_ON_FALLBACK, "", transport.peers_on_fallback as u64),
         (TRANSPORT_REPORTS, "unreachable", reports.unreachable),
         (TRANSPORT_REPORTS, "rejected_by_peer", reports.rejected_by_peer),

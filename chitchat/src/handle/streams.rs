@@ -150,7 +150,7 @@ impl StreamListener {
 /// | Kind | Cause |
 /// | --- | --- |
 /// | `ConnectionReset` | The peer has closed the stream, stopped or crashed, or has a new [generation](crate::ChitchatId). |
-/// | `TimedOut` | Nothing has arrived from the peer's node for 30 s. An idle stream is kept alive. |
+/// | `TimedOut` | Nothing has arrived from the peer's node for 30 s, and less than 64 KiB is unread. An idle stream is kept alive. |
 /// | `PermissionDenied` | The peer's certificate is revoked or has expired, or its CA or secret was dropped. |
 /// | `ConnectionAborted` | This node has stopped. It first delivers what was written, for up to a second. |
 ///

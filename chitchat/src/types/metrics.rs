@@ -141,13 +141,13 @@ metrics! {
     BROADCAST_ROOM: Gauge, Count, "chitchat_broadcast_room" by "purpose";
     /// Room for broadcasts in bytes, by purpose: send, relay
     BROADCAST_ROOM_BYTES: Gauge, Bytes, "chitchat_broadcast_room_bytes" by "purpose";
-    /// Open byte streams of the application; absent before the first
+    /// Open byte streams of the application
     STREAMS: Gauge, Count, "chitchat_streams";
-    /// Byte streams opened, in both directions; absent before the first
+    /// Byte streams opened, in both directions
     STREAMS_OPENED: Counter, Count, "chitchat_streams_opened_total";
     /// Failures of byte streams, by reason: unknown_node, unreachable, rejected, no_such_service,
     /// busy, unsupported, other (this node's calls), refused (a peer's call), lost, untrusted (open
-    /// streams); absent before the first
+    /// streams); all but lost are absent before their first
     STREAM_FAILURES: Counter, Count, "chitchat_stream_failures_total" by "reason";
 }
 

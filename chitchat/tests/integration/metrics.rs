@@ -80,15 +80,12 @@ fn prometheus_gets_a_description_and_a_value_of_every_metric() {
     let page = page_of_two_nodes(PrometheusBuilder::new());
     let described: BTreeMap<&str, &str> =
         ALL.iter().map(|metric| (metric.name, metric.description)).collect();
-    // These only exist with certificates or streams, or after errors.
+    // These only exist with certificates, or after errors.
     let absent = [
         CERTIFICATE_EXPIRY,
         CERTIFICATE_START,
         CRL_NEXT_UPDATE,
         IDENTITIES_REJECTED,
-        STREAMS,
-        STREAMS_OPENED,
-        STREAM_FAILURES,
         TRANSPORT_FAILURES,
     ];
     let absent = BTreeSet::from(absent.map(|metric| metric.name));

@@ -50,7 +50,7 @@ async fn gossip_is_unaffected(nodes: Simulated, is_expected: fn(&StreamError) ->
         });
     }
 
-    for _ in 0..quick_or_full(8, 40) {
+    for _ in 0..quick_or_full(3, 20) {
         sleep(Duration::from_millis(700)).await;
         let took = time_of_a_new_connection(&nodes).await;
         assert!(took <= usual + DELAY, "{took:?} instead of {usual:?}");

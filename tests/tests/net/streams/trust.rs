@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use chitchat::StreamError;
 use chitchat::tls::{ClusterCa, TlsConfig, TlsMaterial};
 use chitchat_test_support::clock::pace;
+use chitchat_test_support::detector::MAX_STALL;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
@@ -90,14 +91,11 @@ async fn a_renewal_at_either_end_supersedes_a_stream_but_does_not_cut_it(kind: K
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_closes_when_the_certificate_of_its_peer_expires() {
-    // Long enough for a handshake on a busy machine.
-    const VALIDITY: Duration = Duration::from_secs(10);
-
     tokio::spawn(pace());
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let alice = Kind::Tcp.start("alice", identity(&ca, "alice"), None).await;
-    let brief = brief_identity(&ca, "bob", VALIDITY);
-    let expired_at = SystemTime::now() + VALIDITY + SECOND;
+    let brief = brief_identity(&ca, "bob", MAX_STALL);
+    let expired_at = SystemTime::now() + MAX_STALL + SECOND;
     let bob = Kind::Tcp.start("bob", brief, Some(&alice)).await;
     let (_caller, mut callee) = open(&bob, &alice).await;
 
