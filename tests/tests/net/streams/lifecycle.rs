@@ -78,6 +78,7 @@ async fn a_shutdown_closes_streams_that_nobody_polls(kind: Kind) {
     assert_eq!(read_error(&mut unfinished).await, ErrorKind::ConnectionAborted);
 }
 
+#[allow(clippy::print_stdout, reason = "it says what is skipped")]
 async fn nodes_reach_each_other_wherever_they_share_a_family(kind: Kind) {
     let (v4, v6): (SocketAddr, SocketAddr) =
         ((Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into());
