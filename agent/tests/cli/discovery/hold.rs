@@ -508,6 +508,18 @@ fn the_key_is_renewed_while_the_command_runs() {
     }
 }
 
+/// Only a time to live above 3 s has confirmations between its renewals. This one does not end at a
+/// confirmation, which would set the key again before its expiry shows.
+#[test]
+fn confirmations_do_not_postpone_the_renewal() {
+    let agent = Agent::start("a", &[]);
+    let _hold = start(&agent, "9500ms");
+    let mut watch = Running::start(chitchat(["watch", "--socket"]).arg(agent.socket()));
+    while watch.json_line()["type"] != "snapshot_end" {}
+
+    assert_eq!(watch.json_line()["type"], "key_set");
+}
+
 #[test]
 fn a_failed_write_is_retried_long_before_the_next_renewal() {
     let agent = Agent::start("a", &[]);
