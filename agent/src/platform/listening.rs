@@ -61,6 +61,11 @@ impl Listeners {
         Listeners(by_process)
     }
 
+    /// Whether this process, or one of its descendants, listens on any address.
+    pub(crate) fn is_listening(&self, process: Pid) -> bool {
+        self.0.get(&process).is_some_and(|addresses| !addresses.is_empty())
+    }
+
     /// Whether an address has lost its last listener since `earlier`.
     pub(crate) fn has_any_closed(&self, earlier: &Listeners) -> bool {
         let open: HashSet<&String> = self.0.values().flatten().collect();

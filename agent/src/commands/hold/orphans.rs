@@ -4,19 +4,22 @@
 //! Only children of `hold` are signalled, so a server still stops its own workers. If it does not,
 //! they become children in turn.
 
-use std::collections::HashSet;
-use std::pin::pin;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, test_kill_process};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::signals::{Cause, SURVIVAL_TIME, forward};
 use crate::commands::child::{self, Exits};
 use crate::platform::{self, Listeners, Received, Signals};
 
-/// How long orphans get to act on a signal that the command may have passed on to them.
-const GRACE_PERIOD: Duration = Duration::from_secs(3);
+/// How long a server gets to close its port, after a signal that the command may have passed on.
+const SERVER_GRACE_PERIOD: Duration = Duration::from_secs(3);
+/// The same for a process without a port. Only its exit shows that it has received the signal.
+const WORKER_GRACE_PERIOD: Duration = Duration::from_secs(30);
+
+const TERM: Received = Received { signal: Signal::TERM, is_from_keyboard: false };
 
 pub(super) struct Orphans {
     /// Children from before the command, which `hold` has inherited through `exec`.
@@ -30,38 +33,40 @@ impl Orphans {
         Orphans { inherited: platform::children() }
     }
 
-    /// Sends the signal to each orphan, and forwards later signals until all have exited.
-    ///
-    /// Many servers abort on a second signal. So if the command may have passed the first one on,
-    /// this waits for the grace period, and spares those that have closed a listening socket.
+    /// Sends the signal to each orphan after its [`grace_period`], and forwards later signals until
+    /// all have exited.
     ///
     /// SIGTERM follows for those that survive another signal: it may only make a server reload, and
     /// shells start their background jobs with INT and QUIT ignored.
     pub(super) async fn stop(&self, cause: Cause, signals: &mut Signals, exits: &mut Exits) {
-        let Cause { mut signal, is_fatal, listeners } = cause;
-        let is_stopping = |orphan| !is_fatal && Listeners::read().has_closed(orphan, &listeners);
-
-        let grace_period = if is_fatal { Duration::ZERO } else { GRACE_PERIOD };
-        let mut is_due = is_fatal;
-        let mut due = pin!(sleep(grace_period));
-        let mut survived = pin!(sleep(grace_period + SURVIVAL_TIME));
-
-        let mut handled = HashSet::new();
+        let started = Instant::now();
+        let mut signal = cause.signal;
+        let mut sent = HashMap::new();
         loop {
             let orphans = self.list();
             if orphans.is_empty() {
                 return;
             }
-            for &orphan in orphans.iter().filter(|_| is_due) {
-                let is_new = handled.insert(orphan);
-                if is_new && !is_stopping(orphan) {
-                    forward(signal, orphan);
+
+            let (now, listeners) = (Instant::now(), Listeners::read());
+            let mut deadlines = Vec::new();
+            for &orphan in &orphans {
+                let Some(grace_period) = grace_period(orphan, &cause, &listeners) else { continue };
+                let due = started + grace_period;
+                deadlines.extend([due, due + SURVIVAL_TIME]);
+
+                let next = if now < due + SURVIVAL_TIME { signal } else { TERM };
+                let is_sent = |sent: &Signal| [next.signal, Signal::TERM].contains(sent);
+                if due <= now && !sent.get(&orphan).is_some_and(is_sent) {
+                    sent.insert(orphan, next.signal);
+                    forward(next, orphan);
                 }
             }
 
+            let deadline = deadlines.into_iter().filter(|deadline| now < *deadline).min();
             tokio::select! {
                 (pid, _) = exits.next() => {
-                    handled.remove(&pid);
+                    sent.remove(&pid);
                 }
                 next = signals.next() => {
                     for &orphan in &orphans {
@@ -69,14 +74,10 @@ impl Orphans {
                     }
                     if next.signal == Signal::TERM {
                         signal = next;
-                        handled.extend(orphans);
+                        sent.extend(orphans.iter().map(|&orphan| (orphan, Signal::TERM)));
                     }
                 }
-                () = &mut due, if !is_due => is_due = true,
-                () = &mut survived, if signal.signal != Signal::TERM => {
-                    signal = Received { signal: Signal::TERM, is_from_keyboard: false };
-                    handled.clear();
-                }
+                () = sleep_until(deadline.unwrap_or(now)), if deadline.is_some() => {}
             }
         }
     }
@@ -86,5 +87,19 @@ impl Orphans {
         let mut orphans = platform::children();
         orphans.retain(|pid| !self.inherited.contains(pid) && test_kill_process(*pid).is_ok());
         orphans
+    }
+}
+
+/// How long an orphan gets to act on a signal that the command may have passed on to it, because
+/// many programs abort on a second one. `None` if it is evidently stopping.
+fn grace_period(orphan: Pid, cause: &Cause, listeners: &Listeners) -> Option<Duration> {
+    if cause.is_fatal {
+        Some(Duration::ZERO)
+    } else if listeners.has_closed(orphan, &cause.listeners) {
+        None
+    } else if listeners.is_listening(orphan) {
+        Some(SERVER_GRACE_PERIOD)
+    } else {
+        Some(WORKER_GRACE_PERIOD)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::process::{ChildStdin, Command, Stdio};
 
+use chitchat_test_support::size::skips_in_quick_run;
 use serde_json::json;
 
 use crate::agent::Agent;
@@ -9,9 +10,11 @@ use crate::discovery::hold::hold;
 use crate::process::Running;
 use crate::watching::handlers::is_running;
 
-/// Prints its process id, and then the name of each signal. It takes a moment to stop on TERM, and
-/// survives the others. It also stops when the test closes its input.
-const SERVER: &str = r#"$| = 1;
+/// Listens, and prints its process id, and then the name of each signal. It takes a moment to stop on
+/// TERM, and survives the others. It also stops when the test closes its input.
+const SERVER: &str = r#"use Socket; $| = 1;
+    socket(PORT, AF_INET, SOCK_STREAM, 0);
+    bind(PORT, sockaddr_in(0, INADDR_LOOPBACK)) and listen(PORT, 1) or die;
     $SIG{$_} = sub { print "$_[0]\n" } for qw(USR1 USR2);
     $SIG{TERM} = sub { print "TERM\n"; select(undef, undef, undef, 0.2); exit };
     open(INPUT, "<&=3") or die;
@@ -80,6 +83,46 @@ fn a_server_that_its_script_has_stopped_gets_no_second_signal() {
     let rest = std::iter::repeat_with(|| hold.line()).find(|line| line != "USR1\n");
     assert_eq!(rest.as_deref(), Some("done\n"));
     assert_eq!(hold.wait(), Some(143));
+}
+
+/// Starts a worker without a port under a script that exits on TERM, but does not pass it on.
+fn start_worker(agent: &Agent, other_job: &str) -> (Running, Server) {
+    const WORKER: &str = r#"$| = 1;
+        $SIG{$_} = sub { print "worker: $_[0]\n"; exit } for qw(TERM USR1);
+        print "$$\n";
+        sleep 1 while 1"#;
+
+    let script = format!(r#"exec 3<&0; trap exit TERM; perl -e "$WORKER" & {other_job} wait"#);
+    start_command(hold(agent, "1h", &script).env("WORKER", WORKER))
+}
+
+#[test]
+fn a_worker_without_a_port_gets_more_time_than_a_server() {
+    let agent = Agent::start("a", &[]);
+    let (mut hold, _first) = start_worker(&agent, "$START &");
+    hold.line();
+
+    hold.signal("TERM");
+
+    assert_eq!(hold.line(), "TERM\n");
+    hold.signal("USR1");
+    let worker = std::iter::repeat_with(|| hold.line()).find(|line| line != "USR1\n");
+    assert_eq!(worker.as_deref(), Some("worker: USR1\n"));
+}
+
+#[test]
+fn a_worker_without_a_port_is_stopped_in_the_end() {
+    if skips_in_quick_run() {
+        return;
+    }
+    let agent = Agent::start("a", &[]);
+    let (mut hold, worker) = start_worker(&agent, "");
+
+    hold.signal("TERM");
+
+    assert_eq!(hold.line(), "worker: TERM\n");
+    hold.wait();
+    assert!(!is_running(&worker.pid));
 }
 
 #[test]
