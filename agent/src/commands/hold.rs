@@ -1,7 +1,6 @@
 //! `chitchat hold`: a key that ends with its service.
 
 mod check;
-mod endpoint;
 mod lease;
 mod orphans;
 mod signals;

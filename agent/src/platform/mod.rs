@@ -27,7 +27,7 @@ pub(crate) use first_process::{exit_on_stop_signals, take_over_stop_signals};
 #[cfg(unix)]
 pub(crate) use listening::Listeners;
 #[cfg(unix)]
-pub(crate) use processes::children;
+pub(crate) use processes::{children, process_tree};
 #[cfg(unix)]
 pub(crate) use signals::{Received, Signals, is_ignored};
 pub(crate) use system::{

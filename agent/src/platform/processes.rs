@@ -17,6 +17,16 @@ pub(crate) fn children() -> Vec<Pid> {
     children.filter_map(|child| child.id_seen_by(&current)).collect()
 }
 
+/// A child of this process and all its descendants, as far as the system tells.
+pub(crate) fn process_tree(child: Pid) -> Vec<Pid> {
+    let Some(current) = Process::current() else { return Vec::new() };
+
+    let descendants = Processes::descendants(&current);
+    let is_child = |process: &Process| process.id_seen_by(&current) == Some(child);
+    let tree = descendants.iter().filter(|process| descendants.lineage(process).any(is_child));
+    tree.filter_map(|process| process.id_seen_by(&current)).collect()
+}
+
 pub(super) struct Process {
     /// The id in `/proc`, which may belong to an outer PID namespace.
     id: i32,

@@ -1,41 +1,55 @@
 //! Runs the health check of the command.
 
+mod endpoint;
+mod log;
+mod script;
+mod write_first;
+
+use std::fmt::Display;
 use std::future::pending;
-use std::mem::DropGuard;
-use std::os::unix::process::CommandExt as _;
-use std::process::Stdio;
 use std::time::Duration;
 
 use chitchat_admin::__internal::format_duration;
 use clap::Args;
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::endpoint::Endpoint;
+use self::endpoint::{Endpoint, EndpointParser};
+use self::log::Log;
 use super::lease::HeldKey;
-use super::state::{Event, Health, State};
-use crate::commands::child::{self, Reaper};
+use super::state::{Event, FailureKind};
+use crate::commands::child::Reaper;
 use crate::config::parse::duration;
 use crate::output;
+
+/// A check waits in the same queue as other requests. Unlisting a server that is merely busy would
+/// overload the rest.
+const MIN_DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct CheckArgs {
     /// Set the key only while this address responds: http://… with status 2xx, or tcp://HOST:PORT.
     ///
-    /// One success sets the key. A failed check is repeated immediately, and a second failure
-    /// deletes the key. Redirects are not followed, and no proxy is used.
-    #[arg(long, value_name = "URL", group = "any_check")]
+    /// One success sets the key. One timeout, or two other failures in a row, delete it until three
+    /// checks in a row pass. USER:PASSWORD@ in the URL is sent as basic authentication. Redirects
+    /// are not followed, and no proxy is used.
+    #[arg(long, value_name = "URL", value_parser = EndpointParser, group = "any_check")]
     check: Option<Endpoint>,
-    /// Set the key only while this shell command exits with code 0. Its output is discarded.
+    /// Set the key only while this shell command exits with code 0.
+    ///
+    /// If it fails, the last line of its standard error is logged.
     #[arg(long, value_name = "SCRIPT", value_parser = script, group = "any_check")]
     check_command: Option<String>,
-    /// Time between checks, and the timeout of each.
+    /// Time between checks.
     ///
-    /// Until its first success, the check runs every 100ms.
-    #[arg(long, value_name = "TIME", value_parser = interval, default_value = "1s")]
+    /// Until the first success, checks run every 100ms while the port is closed. Otherwise that time
+    /// doubles, up to this interval.
+    #[arg(long, value_name = "TIME", value_parser = nonzero, default_value = "1s")]
     #[arg(requires = "any_check")]
     check_interval: Duration,
+    /// How long a check may take [default: 5s or the interval, whichever is longer]
+    #[arg(long, value_name = "TIME", value_parser = nonzero, requires = "any_check")]
+    check_timeout: Option<Duration>,
 }
 
 /// An unset environment variable would otherwise give a check that always passes.
@@ -47,10 +61,10 @@ fn script(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+fn nonzero(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("every check would time out; use a duration such as 1s".into()),
-        interval => Ok(interval),
+        Duration::ZERO => Err("the time is zero; use a duration such as 1s".into()),
+        time => Ok(time),
     }
 }
 
@@ -61,58 +75,68 @@ impl CheckArgs {
 
     /// Repeats the check, if there is one, and applies its results to the key.
     pub(super) async fn run(&self, key: &HeldKey<'_>, reaper: &Reaper) -> ! {
+        let timeout = self.timeout();
+        let mut log = Log::new(key.name);
         loop {
             let started = Instant::now();
             let result = match (&self.check, &self.check_command) {
-                (Some(endpoint), _) => self.in_time(endpoint.check(self.check_interval)).await,
-                (None, Some(script)) => self.in_time(run_script(script, reaper)).await,
+                (Some(endpoint), _) => endpoint.check(timeout, self.check_interval).await,
+                (None, Some(script)) => script::check(script, timeout, reaper).await,
                 (None, None) => pending().await,
             };
 
+            let (event, reason) = match result {
+                Ok(()) => (Event::CheckPassed, None),
+                Err(Failed { kind, reason }) => (Event::CheckFailed(kind), Some(reason)),
+            };
             let before = key.state();
-            key.apply(if result.is_ok() { Event::CheckPassed } else { Event::CheckFailed });
+            key.apply(event);
             let after = key.state();
-            if let Some(change) = describe_change(key.name, before, after, result) {
-                output::notice_in_background(&change);
+            if let Some(line) = log.line(before, after, reason, Instant::now()) {
+                output::notice_in_background(&line);
             }
 
             sleep(after.check_period(self.check_interval).saturating_sub(started.elapsed())).await;
         }
     }
 
-    async fn in_time(&self, check: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-        let result = timeout(self.check_interval, check).await;
-        result.map_err(|_| format!("timed out after {}", format_duration(self.check_interval)))?
+    fn timeout(&self) -> Duration {
+        self.check_timeout.unwrap_or(self.check_interval.max(MIN_DEFAULT_TIMEOUT))
     }
 }
 
-fn describe_change(
-    key: &str,
-    before: State,
-    after: State,
-    result: Result<(), String>,
-) -> Option<String> {
-    let has_changed = before.is_listed() != after.is_listed();
-    match result {
-        Ok(()) if has_changed => Some(format!("setting {key:?}: the check passes")),
-        Err(reason) if has_changed => Some(format!("deleting {key:?}: the check fails: {reason}")),
-        Err(reason) if before.health == Health::Unknown => {
-            Some(format!("not setting {key:?} until the check passes: {reason}"))
+/// The result of a check that has not passed.
+#[derive(Debug)]
+struct Failed {
+    kind: FailureKind,
+    reason: String,
+}
+
+impl Failed {
+    fn other(reason: impl Display) -> Failed {
+        Failed { kind: FailureKind::Other, reason: reason.to_string() }
+    }
+
+    fn timeout(limit: Duration) -> Failed {
+        let reason = format!("timed out after {}", format_duration(limit));
+        Failed { kind: FailureKind::Timeout, reason }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_timeout_is_five_seconds_or_the_interval() {
+        for (interval, given, expected) in [(1, None, 5), (20, None, 20), (20, Some(2), 2)] {
+            let args = CheckArgs {
+                check: None,
+                check_command: None,
+                check_interval: Duration::from_secs(interval),
+                check_timeout: given.map(Duration::from_secs),
+            };
+            assert_eq!(args.timeout(), Duration::from_secs(expected));
         }
-        _ => None,
     }
-}
-
-async fn run_script(script: &str, reaper: &Reaper) -> Result<(), String> {
-    let mut command = child::command("/bin/sh", &["-c", script]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-    let shell = command.spawn().map_err(|error| format!("cannot run /bin/sh: {error}"))?;
-    // A check leaves no process behind, even if it is cancelled.
-    let group = DropGuard::new(Pid::from_child(&shell), |group| {
-        // It is usually empty by now.
-        let _ = kill_process_group(group, Signal::KILL);
-    });
-
-    let status = reaper.exit_of(*group).await.map_err(|error| error.to_string())?;
-    if status.success() { Ok(()) } else { Err(status.to_string()) }
 }

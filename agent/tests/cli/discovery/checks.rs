@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use chitchat_test_support::ports::reserved_addr;
+use chitchat_test_support::process::output;
 use chitchat_test_support::wait::{BLOCKING_LIMIT, accept, block_for, block_until, finishes};
 use serde_json::json;
 
@@ -59,15 +60,94 @@ fn only_a_successful_status_sets_the_key() {
     respond(&server, "302 Found");
     let (mut stream, head) = next_request(&server);
     assert_eq!(head[0], "GET /health?full HTTP/1.1", "the redirect is not followed");
-    assert!(head.contains(&format!("host: {}", server.local_addr().expect("an address"))));
+    assert!(head.contains(&format!("Host: {}", server.local_addr().expect("an address"))));
     assert_eq!(agent.keys_of("a"), json!({}));
 
     stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").expect("sent");
     until_held(&agent, "a", true);
-    assert_eq!(hold.log_line(""), "chitchat: setting \"web\": the check passes\n");
+    assert_eq!(hold.log_line("chitchat: setting"), "chitchat: setting \"web\": the check passes\n");
 
     hold.wait();
     assert_eq!(agent.keys_of("a"), json!({}));
+}
+
+#[test]
+fn a_server_that_curl_accepts_is_listed_and_its_password_is_not_printed() {
+    let agent = Agent::start("a", &[]);
+    let (server, url) = server();
+    let url = url.replace("//", "//user:hunter%32@");
+    let mut hold = start(&mut hold(&agent, &["--check", &url, "--check-interval=1h"]));
+
+    respond(&server, "401 Unauthorized");
+    let addr = server.local_addr().expect("an address");
+    assert!(hold.log_line("").ends_with(&format!("passes: {addr}: status 401 Unauthorized\n")));
+
+    let (mut stream, head) = next_request(&server);
+    for header in ["Accept: */*", "Authorization: Basic dXNlcjpodW50ZXIy", &format!("Host: {addr}")]
+    {
+        assert!(head.iter().any(|line| line == header), "{header}: {head:?}");
+    }
+    let headers = "Folded: one\r\n two\r\nSpaced : out\r\nIn valid: name\r\n";
+    write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\n").expect("sent");
+    until_held(&agent, "a", true);
+}
+
+#[test]
+fn an_invalid_url_is_not_printed_with_its_password() {
+    for url in ["https://user:hunter2@localhost/", "tcp://user:hunter2@localhost:1", "u:hunter2@"] {
+        let error = run(&mut chitchat(["hold", "web", "up", "--check", url, "--", "true"]));
+        let error = error.failure(2);
+        assert!(error.contains("--check <URL>") && !error.contains("hunter2"), "{error}");
+    }
+}
+
+/// With a single ephemeral port, each attempt to connect to that port reaches itself.
+#[test]
+#[allow(clippy::print_stdout, reason = "it says what is skipped")]
+fn a_connection_of_the_check_to_itself_neither_passes_nor_blocks_the_port() {
+    let in_namespace = |script: &str| {
+        let prepare = "ip link set lo up; echo 40000 40000 >/proc/sys/net/ipv4/ip_local_port_range";
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net", "sh", "-ec", &format!("{prepare}; {script}")]);
+        command
+    };
+    if !output(&mut in_namespace("true")).is_ok_and(|probe| probe.status.success()) {
+        println!("skipped: network namespaces cannot be used here");
+        return;
+    }
+
+    let agent = Agent::start("a", &[]);
+    // The check can have the port for a moment, but TIME_WAIT would last a minute.
+    let server = r#"use Socket; $| = 1; print "started\n"; <STDIN>;
+        socket(PORT, AF_INET, SOCK_STREAM, 0);
+        for (1..100) {
+            bind(PORT, sockaddr_in(40000, INADDR_LOOPBACK)) and exit;
+            select(undef, undef, undef, 0.13);
+        }
+        die"#;
+    let mut command = in_namespace(r#"exec "$0" "$@""#);
+    command.args([env!("CARGO_BIN_EXE_chitchat"), "hold", "web", "up", "--socket"]);
+    command.arg(agent.socket()).args(["--check=tcp://127.0.0.1:40000", "--", "perl", "-e", server]);
+    let mut hold = start(&mut command);
+
+    assert!(hold.log_line("").ends_with("127.0.0.1:40000: connection refused\n"));
+    assert_eq!(hold.wait(), Some(0));
+}
+
+#[test]
+fn a_changed_reason_is_logged_with_the_last_line_of_standard_error() {
+    let agent = Agent::start("a", &[]);
+    let folder = crate::short_folder();
+    let file = folder.path().join("reason");
+    fs::write(&file, "starting\n").expect("written");
+    let mut command = hold(&agent, &["--check-command", r#"cat "$FILE" >&2; exit 1"#]);
+    let mut hold = start(command.env("FILE", &file));
+    hold.log_line("exit status: 1: starting\n");
+
+    // More than a pipe holds.
+    fs::write(&file, "noise\n".repeat(20_000) + "no \x1b database\n\n").expect("written");
+
+    hold.log_line("until the check passes: exit status: 1: no \\u{1b} database\n");
 }
 
 #[test]
@@ -87,7 +167,7 @@ fn a_check_reads_little_of_an_endless_response() {
 fn a_check_that_times_out_closes_its_connection() {
     let agent = Agent::start("a", &[]);
     let (server, url) = server();
-    let mut hold = start(&mut hold(&agent, &["--check", &url, "--check-interval=100ms"]));
+    let mut hold = start(&mut hold(&agent, &["--check", &url, "--check-timeout=100ms"]));
 
     let (mut stream, _) = next_request(&server);
 
@@ -124,7 +204,7 @@ fn the_key_follows_a_command_even_across_a_restart_of_the_agent() {
     let script = r#"echo noise >&2; test -e "$FILE" -a -z "$CHITCHAT_SECRET" || exit 7"#;
     let mut command = hold(&agent, &["--check-command", script]);
     let mut hold = start(command.env("FILE", &file).env("CHITCHAT_SECRET", "secret"));
-    assert!(hold.log_line("").contains("not setting"));
+    assert!(hold.log_line("").ends_with("until the check passes: exit status: 7: noise\n"));
 
     fs::write(&file, "").expect("written");
     until_held(&agent, "a", true);
@@ -157,13 +237,21 @@ fn a_deletion_that_fails_is_repeated() {
 #[test]
 fn a_check_leaves_no_process_behind() {
     let agent = Agent::start("a", &[]);
-    for (end, interval, exits) in
-        [("true", "1h", false), ("wait", "200ms", false), ("wait", "1h", true)]
-    {
+    let mut cases = vec![("", "true", "1h", false), ("", "wait", "200ms", false)];
+    cases.push(("", "wait", "1h", true));
+    if cfg!(target_os = "linux") {
+        // These leave the process group, or even the session.
+        cases.extend([("timeout 600", "wait", "200ms", false), ("setsid", "wait", "1h", true)]);
+    }
+
+    for (wrapper, end, timeout, exits) in cases {
         let folder = crate::short_folder();
         let file = folder.path().join("pids");
-        let script = format!(r#"sleep 600 & echo $! >>"$FILE"; {end}"#);
-        let mut command = hold(&agent, &["--check-command", &script, "--check-interval", interval]);
+        let script = format!(
+            r#"{wrapper} sh -c 'echo $$ >>"$FILE"; exec sleep 600' &
+            until test -s "$FILE"; do sleep 0.05; done; {end}"#
+        );
+        let mut command = hold(&agent, &["--check-command", &script, "--check-timeout", timeout]);
         let mut hold = start(command.env("FILE", &file));
         let pid = block_for("a check", || {
             Some(fs::read_to_string(&file).ok()?.split_once('\n')?.0.to_owned())
@@ -211,7 +299,9 @@ fn a_check_that_cannot_work_is_rejected() {
         &["--check-command="],
         &["--check-command=true", "--check-interval=0s"],
         &["--check-command=true", "--check=tcp://127.0.0.1:1"],
+        &["--check-command=true", "--check-timeout=0s"],
         &["--check-interval=1s"],
+        &["--check-timeout=1s"],
     ] {
         let ended = run(&mut hold(&agent, flags));
         assert_eq!((ended.code, &*ended.out), (Some(2), ""), "{flags:?}");

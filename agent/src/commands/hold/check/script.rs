@@ -1,0 +1,106 @@
+//! Runs a shell command as a check.
+
+use std::fs::File;
+use std::future::pending;
+use std::io::{self, Read as _};
+use std::mem::DropGuard;
+use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+use tokio::time::timeout;
+
+use super::Failed;
+use crate::commands::child::{self, Reaper};
+use crate::platform;
+
+/// So many bytes at the end of standard error are kept.
+const TAIL_LEN: usize = 1 << 10;
+/// The most that a pipe can hold by default. The limit is for a daemon that keeps writing.
+const MAX_PIPE_LEN: u64 = 1 << 20;
+
+/// Leaves no process behind, even if it is cancelled.
+pub(super) async fn check(script: &str, limit: Duration, reaper: &Reaper) -> Result<(), Failed> {
+    let (shell, mut errors) =
+        start(script).map_err(|error| Failed::other(format!("cannot run /bin/sh: {error}")))?;
+    let exit = reaper.exit_of(shell);
+    let _group = DropGuard::new(shell, kill_group);
+    let tree = DropGuard::new(shell, kill_tree);
+
+    let ended = tokio::select! {
+        biased;
+        ended = timeout(limit, exit) => ended,
+        never = errors.follow() => never,
+    };
+    if ended.is_ok() {
+        // A shell that has exited has no descendants.
+        DropGuard::dismiss(tree);
+    }
+
+    let mut failed = match ended {
+        Ok(Ok(status)) if status.success() => return Ok(()),
+        Ok(Ok(status)) => Failed::other(status),
+        Ok(Err(error)) => Failed::other(error),
+        Err(_) => Failed::timeout(limit),
+    };
+    if let Some(line) = errors.last_line() {
+        failed.reason = format!("{}: {line}", failed.reason);
+    }
+    Err(failed)
+}
+
+/// Starts the shell as the leader of a process group.
+fn start(script: &str) -> io::Result<(Pid, Tail)> {
+    let (reader, writer) = io::pipe()?;
+    let errors = Tail { pipe: pipe::Receiver::from_owned_fd(reader.into())?, bytes: Vec::new() };
+
+    let mut command = child::command("/bin/sh", &["-c", script]);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(writer).process_group(0);
+    Ok((Pid::from_child(&command.spawn()?), errors))
+}
+
+fn kill_group(leader: Pid) {
+    // It is usually empty by now.
+    let _ = kill_process_group(leader, Signal::KILL);
+}
+
+/// Programs such as `timeout` and `su` start process groups of their own.
+fn kill_tree(shell: Pid) {
+    for process in platform::process_tree(shell) {
+        kill_group(process);
+        let _ = kill_process(process, Signal::KILL);
+    }
+}
+
+/// The end of what is written to a pipe.
+struct Tail {
+    pipe: pipe::Receiver,
+    bytes: Vec<u8>,
+}
+
+impl Tail {
+    /// Keeps the pipe from filling up. Cancel-safe.
+    async fn follow(&mut self) -> ! {
+        while let Ok(1..) = self.pipe.read_buf(&mut self.bytes).await {
+            keep_tail(&mut self.bytes);
+        }
+        pending().await
+    }
+
+    /// Does not wait for the pipe to close, because a daemon may have inherited it.
+    fn last_line(mut self) -> Option<String> {
+        let pipe = File::from(self.pipe.into_nonblocking_fd().ok()?);
+        let _ = pipe.take(MAX_PIPE_LEN).read_to_end(&mut self.bytes);
+        keep_tail(&mut self.bytes);
+
+        let text = String::from_utf8_lossy(&self.bytes);
+        text.trim().lines().next_back().map(str::to_owned)
+    }
+}
+
+fn keep_tail(bytes: &mut Vec<u8>) {
+    bytes.drain(..bytes.len().saturating_sub(TAIL_LEN));
+}
