@@ -25,7 +25,10 @@ def check_url(host: int) -> str:
 
 
 class Registry(ABC):
-    """A cluster with the default settings and encrypted gossip. It checks servers every second."""
+    """A cluster with the default settings and encrypted gossip.
+
+    It checks servers every second, with a timeout of 5 s.
+    """
 
     def __init__(self, cleanup: ExitStack) -> None:
         self.cleanup = cleanup
@@ -130,7 +133,7 @@ class Consul(Registry):
 
     def serve(self, host: int, command: list[str], output: Path) -> Process:
         server = self.spawn(command, output)
-        check = {"HTTP": check_url(host), "Interval": "1s", "Timeout": "1s"}
+        check = {"HTTP": check_url(host), "Interval": "1s", "Timeout": "5s"}
         self.request(host, "PUT", "agent/service/register", {"Name": "web", "Check": check})
         return server
 
