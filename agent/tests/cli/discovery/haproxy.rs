@@ -1,10 +1,12 @@
 //! The recipe in `deploy/haproxy`, with real HAProxy, which neither checks nor retries.
 
 mod balancer;
+mod clients;
 mod network;
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -14,7 +16,8 @@ use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::size::{is_full_run, quick_or_full};
 use chitchat_test_support::wait::block_until;
 
-use self::balancer::{Balancer, Load};
+use self::balancer::Balancer;
+use self::clients::{Client, Download, Load};
 use self::network::Network;
 use crate::agent::{Agent, detecting};
 use crate::process::{Running, chitchat};
@@ -22,16 +25,10 @@ use crate::process::{Running, chitchat};
 const SERVICE_UNIT: &str = include_str!("../../../../deploy/haproxy/web.service");
 const BALANCER_UNIT: &str = include_str!("../../../../deploy/haproxy/chitchat-haproxy.service");
 
-/// Prints its process id, starts slowly, and responds with its address. A signal kills it.
-const SERVER: &str = r#"use IO::Socket::INET; $| = 1; $SIG{PIPE} = "IGNORE";
-    print "$$\n";
-    select(undef, undef, undef, $ENV{START_SECONDS});
-    $port = IO::Socket::INET->new(LocalAddr => $ENV{ADDRESS}, Listen => 64, ReuseAddr => 1) or die;
-    while ($client = $port->accept) {
-        while (<$client>) { last if /^\r$/ }
-        print $client "HTTP/1.0 200 OK\r\n\r\n$ENV{ADDRESS}";
-        close $client;
-    }"#;
+const SERVER: &str = include_str!("haproxy/server.py");
+
+/// The servers of these tests have no other addresses.
+const ALLOW_LOOPBACK: &str = "--allow-loopback";
 
 /// The arguments of the `chitchat` command that a unit starts.
 fn arguments_of(unit: &str) -> Vec<String> {
@@ -44,7 +41,7 @@ fn arguments_of(unit: &str) -> Vec<String> {
 fn follow(agent: &Agent, balancer: &Balancer) -> Running {
     let arguments = arguments_of(BALANCER_UNIT);
     let mut command = chitchat(arguments.iter().map(|argument| balancer.relocate(argument)));
-    Running::start(command.env("CHITCHAT_ADMIN_SOCKET", agent.socket()))
+    Running::start(command.arg(ALLOW_LOOPBACK).env("CHITCHAT_ADMIN_SOCKET", agent.socket()))
 }
 
 struct Server {
@@ -54,18 +51,17 @@ struct Server {
 }
 
 impl Server {
-    /// Runs the service's unit, with additional flags.
-    fn start(agent: &Agent, addr: SocketAddr, flags: &[&str]) -> Server {
-        // A quick run ends each drain itself, because a busy machine can need longer to reload.
+    /// Runs the service's unit. Files in `control` change how the server responds.
+    fn start(agent: &Agent, addr: SocketAddr, control: &Path) -> Server {
+        // The test ends each drain itself, because a busy machine can need longer to reload.
         assert!(SERVICE_UNIT.contains("--drain 5s"));
-        let drain = quick_or_full("--drain 1h", "--drain 5s");
-        let arguments = arguments_of(&SERVICE_UNIT.replace("--drain 5s", drain));
+        let arguments = arguments_of(&SERVICE_UNIT.replace("--drain 5s", "--drain 1h"));
         let own = arguments.iter().take_while(|argument| *argument != "--");
         let mut command = chitchat(own.map(|it| it.replace("${ADDRESS}", &addr.to_string())));
-        command.args(flags).args(["--", "perl", "-e", SERVER]);
+        command.args(["--", "/usr/bin/python3", "-ISc", SERVER]).current_dir(control);
         command.env("CHITCHAT_ADMIN_SOCKET", agent.socket()).env("ADDRESS", addr.to_string());
 
-        let mut hold = Running::start(command.env("START_SECONDS", quick_or_full("0.5", "2")));
+        let mut hold = Running::start(command.env("START_SECONDS", quick_or_full("0.3", "2")));
         let pid = hold.line().trim().to_owned();
         Server { hold, pid, addr }
     }
@@ -83,9 +79,6 @@ struct Host {
     server: Server,
 }
 
-/// On a busy machine, a healthy server can miss the default timeout twice.
-const TOLERANT_CHECK: &[&str] = &["--check-interval=20s"];
-
 fn borrowed(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
@@ -96,6 +89,8 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
     let Some(balancer) = Balancer::start() else { return };
     let names = quick_or_full(&["a", "b"][..], &["a", "b", "c"]);
     let network = Network::new(1 + names.len());
+    let control = crate::short_folder();
+    let tell_servers = |file| fs::write(control.path().join(file), "").expect("written");
 
     let reader_flags = [network.flags(0), vec![detecting()]].concat();
     let reader = Agent::start("balancer", &borrowed(&reader_flags));
@@ -105,43 +100,48 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
         let flags = network.flags(1 + index);
         let agent = Agent::start(name, &borrowed(&flags));
         network.connect(1 + index, &agent);
-        let server = Server::start(&agent, reserved_addr(), TOLERANT_CHECK);
+        let server = Server::start(&agent, reserved_addr(), control.path());
         Host { index: 1 + index, agent, flags, server }
     };
     let mut hosts: Vec<Host> = names.iter().enumerate().map(start_host).collect();
     let all: Vec<SocketAddr> = hosts.iter().map(|host| host.server.addr).collect();
     let without = |addr| all.iter().copied().filter(|it| *it != addr).collect::<Vec<_>>();
     balancer.until_listed(&all);
-    block_until("it serves", || balancer.request().is_ok());
-    let load = Load::start(&balancer);
+    balancer.until_old_workers_exit();
+    let load = Load::start(balancer.addr);
+    let assert_served_by = |servers: &[SocketAddr], phase| {
+        balancer.until_listed(servers);
+        load.assert_served_by(servers, phase);
+    };
 
     for Host { agent, server, .. } in &mut hosts {
         server.hold.signal("TERM");
-        balancer.until_listed(&without(server.addr));
-        if !is_full_run() {
-            // Cut the drain short.
-            load.assert_served_by(&without(server.addr), "a drain");
-            server.hold.signal("TERM");
-        }
+        assert_served_by(&without(server.addr), "a drain");
+        balancer.until_old_workers_exit();
+        server.hold.signal("TERM");
         assert_eq!(server.hold.wait(), Some(143));
 
-        *server = Server::start(agent, server.addr, TOLERANT_CHECK);
-        load.assert_served_by(&all, "a deploy");
+        *server = Server::start(agent, server.addr, control.path());
+        assert_served_by(&all, "a deploy");
+    }
+
+    let download = Download::start(balancer.addr);
+    if is_full_run() {
+        tell_servers("busy");
     }
 
     let drained = &hosts[0];
     drained.agent.run(&["set", "drain", "yes"]).success();
-    balancer.until_listed(&without(drained.server.addr));
-    load.assert_served_by(&without(drained.server.addr), "the drain of a host");
+    assert_served_by(&without(drained.server.addr), "the drain of a host");
     drained.agent.run(&["delete", "drain"]).success();
-    load.assert_served_by(&all, "the return of a host");
+    assert_served_by(&all, "the return of a host");
 
     let restart = |(host, name): (Host, &&str)| {
         let agent = host.agent.restart_after(name, &borrowed(&host.flags), || {
             balancer.until_listed(&without(host.server.addr));
         });
         network.connect(host.index, &agent);
-        load.assert_served_by(&all, "the restart of an agent");
+        assert_served_by(&all, "the restart of an agent");
         Host { agent, ..host }
     };
     let _hosts: Vec<Host> = hosts.into_iter().zip(names).map(restart).collect();
@@ -149,18 +149,22 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
     network.connect(0, &reader);
     reader.until_alive(1 + names.len());
     until_keys_are_seen(&reader, names);
-    load.assert_served_by(&all, "the restart of the balancer's agent");
+    assert_served_by(&all, "the restart of the balancer's agent");
 
+    tell_servers("busy");
     let isolated_at = Instant::now();
     network.isolate_first(true);
     reader.until_alive(1);
     sleep(Duration::from_secs(quick_or_full(1, 30)).saturating_sub(isolated_at.elapsed()));
-    load.assert_served_by(&all, "the isolation");
+    assert_served_by(&all, "the isolation");
 
     network.isolate_first(false);
     reader.until_alive(1 + names.len());
     until_keys_are_seen(&reader, names);
-    load.assert_served_by(&all, "the recovery");
+    assert_served_by(&all, "the recovery");
+
+    tell_servers("finish");
+    download.assert_complete();
 }
 
 fn until_keys_are_seen(reader: &Agent, nodes: &[&str]) {
@@ -178,17 +182,20 @@ fn a_server_is_unlisted_while_it_hangs() {
     let Some(balancer) = Balancer::start() else { return };
     let agent = Agent::start("a", &[]);
     let _follower = follow(&agent, &balancer);
-    let server = Server::start(&agent, reserved_addr(), &[]);
+    let control = crate::short_folder();
+    let server = Server::start(&agent, reserved_addr(), control.path());
     balancer.until_listed(&[server.addr]);
 
     let stopped_at = Instant::now();
     server.signal("STOP");
     balancer.until_listed(&[]);
     println!("unlisted after {:?}", stopped_at.elapsed());
-    assert!(balancer.request().unwrap_err().contains("503"));
+    balancer.until_old_workers_exit();
+    let mut client = Client::new(balancer.addr);
+    assert!(client.post().unwrap_err().contains("503"));
 
     server.signal("CONT");
-    block_until("it serves again", || balancer.request() == Ok(server.addr));
+    block_until("it serves again", || client.post() == Ok(server.addr));
 }
 
 #[test]
@@ -202,6 +209,7 @@ fn only_addresses_reach_the_configuration() {
         "127.0.0.1:65536",
         "127.0.0.256:1",
         "0.0.0.0:1",
+        "[::ffff:0:0]:1",
         "localhost:1",
         "127.0.0.1:1\n",
         "127.0.0.1:1 backup",
@@ -212,24 +220,51 @@ fn only_addresses_reach_the_configuration() {
     let texts = valid.map(|addr| addr.to_string());
     let twice = texts.iter().chain(&texts).map(String::as_str);
 
-    let log = balancer.update(twice.chain(invalid));
+    let log = balancer.update(&[ALLOW_LOOPBACK], twice.chain(invalid));
 
     assert_eq!((log.code, log.err.lines().count()), (Some(0), invalid.len()), "{log:?}");
     assert_eq!(balancer.listed(), Some(valid.into()));
+}
+
+/// HAProxy gets no request, so it connects to none of these addresses.
+#[test]
+fn loopback_addresses_are_skipped_by_default() {
+    let Some(balancer) = Balancer::start() else { return };
+    let loopback = ["127.0.0.1:1", "127.8.9.10:1", "[::1]:1", "[::ffff:7f00:1]:1"];
+    let other = "192.0.2.1:1";
+
+    let log = balancer.update(&[], loopback.into_iter().chain([other]));
+
+    assert_eq!((log.code, log.err.matches(ALLOW_LOOPBACK).count()), (Some(0), 4), "{log:?}");
+    assert_eq!(balancer.listed(), Some([other.parse().expect("an address")].into()));
 }
 
 #[test]
 fn a_configuration_that_haproxy_rejects_replaces_nothing() {
     let Some(balancer) = Balancer::start() else { return };
     let addr = reserved_addr();
-    balancer.update([&*addr.to_string()]).success();
+    balancer.update(&[ALLOW_LOOPBACK], [&*addr.to_string()]).success();
     let config =
         || fs::read_to_string(balancer.relocate("/etc/haproxy/haproxy.cfg")).expect("read");
     let before = config();
     fs::write(balancer.relocate("/etc/haproxy/haproxy.cfg.in"), "mistake").expect("written");
 
-    let ended = balancer.update([]);
+    let ended = balancer.update(&[], []);
 
     assert!(ended.code == Some(1) && ended.err.contains("correct its template"), "{ended:?}");
+    assert!(ended.err.contains("haproxy.cfg.in:1]: unknown keyword 'mistake'"), "{ended:?}");
     assert_eq!((config(), balancer.listed()), (before, Some([addr].into())));
+}
+
+#[test]
+fn a_template_may_have_a_description() {
+    let Some(balancer) = Balancer::start() else { return };
+    let path = balancer.relocate("/etc/haproxy/haproxy.cfg.in");
+    let template = fs::read_to_string(&path).expect("read");
+    fs::write(path, format!("global\n    description The shop\n{template}")).expect("written");
+    let addr = reserved_addr();
+
+    balancer.update(&[ALLOW_LOOPBACK], [&*addr.to_string()]).success();
+
+    assert_eq!(balancer.listed(), Some([addr].into()));
 }

@@ -1,14 +1,11 @@
-//! Runs HAProxy with the recipe's configuration, and sends requests through it.
+//! Runs HAProxy with the recipe's configuration.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::io::{self, Write as _};
+use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::process::Command;
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
-use std::time::Duration;
 
 use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::process::output;
@@ -24,7 +21,7 @@ const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/haproxy/");
 
 pub(super) struct Balancer {
     _process: Running,
-    addr: SocketAddr,
+    pub(super) addr: SocketAddr,
     folder: TempDir,
 }
 
@@ -51,6 +48,8 @@ impl Balancer {
             assert!(template.contains(shipped), "{shipped}");
             template = template.replace(shipped, tested);
         }
+        // Any such limit would cut a download that lasts long enough.
+        template = template.replace("hard-stop-after", "hard-stop-after 1s #");
         for file in ["haproxy.cfg.in", "haproxy.cfg"] {
             fs::write(folder.path().join(file), &template).expect("written");
         }
@@ -74,8 +73,12 @@ impl Balancer {
             .unwrap_or_else(|| argument.to_owned())
     }
 
-    /// Runs the handler once.
-    pub(super) fn update<'a>(&self, values: impl IntoIterator<Item = &'a str>) -> Ended {
+    /// Runs the handler once, with additional flags.
+    pub(super) fn update<'a>(
+        &self,
+        flags: &[&str],
+        values: impl IntoIterator<Item = &'a str>,
+    ) -> Ended {
         let entry = |value| json!({"node_id": "a\nb", "key": "service/web/\n", "value": value});
         let values: Vec<_> = values.into_iter().map(entry).collect();
         let input = self.folder.path().join("input");
@@ -84,16 +87,13 @@ impl Balancer {
         let arguments = arguments_of(BALANCER_UNIT);
         let handler = arguments.iter().skip_while(|argument| *argument != "--exec").skip(1);
         let handler: Vec<_> = handler.map(|argument| self.relocate(argument)).collect();
-        run(Command::new(&handler[0]).args(&handler[1..]).stdin(File::open(input).expect("a file")))
+        let input = File::open(input).expect("a file");
+        run(Command::new(&handler[0]).args(&handler[1..]).args(flags).stdin(input))
     }
 
     /// The servers of the current worker, or `None` during a reload.
     pub(super) fn listed(&self) -> Option<BTreeSet<SocketAddr>> {
-        let mut master = UnixStream::connect(self.relocate("/run/haproxy-master.sock")).ok()?;
-        master.set_read_timeout(Some(BLOCKING_LIMIT)).ok()?;
-        master.write_all(b"@1 show servers state web\n").ok()?;
-        master.shutdown(Shutdown::Write).ok()?;
-        let table = io::read_to_string(master).ok()?;
+        let table = self.ask("@1 show servers state web")?;
 
         let mut rows = table.lines().skip_while(|line| !line.starts_with("# "));
         let names: Vec<&str> = rows.next()?.split(' ').skip(1).collect();
@@ -113,52 +113,20 @@ impl Balancer {
         block_until(&format!("HAProxy lists {servers:?}"), || self.listed() == expected);
     }
 
-    pub(super) fn request(&self) -> Response {
-        request(self.addr)
-    }
-}
-
-/// The server that has responded, or what went wrong.
-type Response = Result<SocketAddr, String>;
-
-fn request(balancer: SocketAddr) -> Response {
-    let mut response = String::new();
-    let exchanged = TcpStream::connect(balancer).and_then(|mut stream| {
-        stream.set_read_timeout(Some(BLOCKING_LIMIT))?;
-        stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-        stream.read_to_string(&mut response)
-    });
-    exchanged.map_err(|error| error.to_string())?;
-
-    let server = response.split_once("\r\n\r\n").and_then(|(_, body)| body.parse().ok());
-    server.ok_or(response)
-}
-
-/// A client that keeps sending requests until it is dropped.
-pub(super) struct Load(Receiver<Response>);
-
-impl Load {
-    pub(super) fn start(balancer: &Balancer) -> Load {
-        let (addr, (sender, responses)) = (balancer.addr, channel());
-        thread::spawn(move || {
-            while sender.send(request(addr)).is_ok() {
-                thread::sleep(Duration::from_millis(10));
-            }
-        });
-        Load(responses)
-    }
-
-    /// Waits for a new response from each of these servers, and fails if any request has failed.
+    /// Waits until no worker has an earlier list, or a connection from that time.
     #[track_caller]
-    pub(super) fn assert_served_by(&self, servers: &[SocketAddr], phase: &str) {
-        let received =
-            || self.0.try_iter().map(|it| it.unwrap_or_else(|error| panic!("in {phase}: {error}")));
-        received().for_each(drop);
-
-        let mut awaited = servers.to_vec();
-        block_until(&format!("responses after {phase}"), || {
-            received().for_each(|server| awaited.retain(|addr| *addr != server));
-            awaited.is_empty()
+    pub(super) fn until_old_workers_exit(&self) {
+        block_until("HAProxy has one worker", || {
+            let is_worker = |row: &&str| row.split_whitespace().nth(1) == Some("worker");
+            self.ask("show proc").is_some_and(|table| table.lines().filter(is_worker).count() == 1)
         });
+    }
+
+    fn ask(&self, command: &str) -> Option<String> {
+        let mut master = UnixStream::connect(self.relocate("/run/haproxy-master.sock")).ok()?;
+        master.set_read_timeout(Some(BLOCKING_LIMIT)).ok()?;
+        master.write_all(format!("{command}\n").as_bytes()).ok()?;
+        master.shutdown(Shutdown::Write).ok()?;
+        io::read_to_string(master).ok()
     }
 }
