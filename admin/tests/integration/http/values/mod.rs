@@ -103,6 +103,22 @@ async fn a_stream_follows_changes_and_conditions_but_not_renewals_or_other_keys(
     assert_eq!(reader.history(), ["1 2", "2", "1 2", "0 1 2", "0 1"]);
 }
 
+/// No key is renewed here, so nothing else makes the stream look at that node.
+#[tokio::test(start_paused = true)]
+async fn a_stream_follows_a_change_that_only_affects_its_conditions() {
+    for (query, key, value) in
+        [("&where=drain!=yes", "drain", "yes"), ("&where=role=web", "role", "db")]
+    {
+        let cluster = Cluster::start(1, 1, 2, None).await;
+        let reader = cluster.reader(0, query).await;
+
+        cluster.nodes[1].set(key, value).expect("set");
+        reader.until("2").await;
+        cluster.nodes[1].set(key, "web").expect("set");
+        reader.until("1 2").await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_other_keys_causes_no_list_and_hardly_delays_a_change() {
     let cluster = Cluster::start(1, 1, 2, Some(T * 20)).await;
