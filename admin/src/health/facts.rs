@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use chitchat::__internal::{has_only_remembered_seeds, join_stage, remembered_seeds};
+use chitchat::__internal::{has_only_stored_seeds, join_stage, stored_seeds};
 use chitchat::protocol::JoinStage;
 use chitchat::transport::TransportStats;
 use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
@@ -93,9 +93,8 @@ impl Facts<'_> {
             last_reply,
             members,
             rejections: checkup.rejections.recent(),
-            stored_peers: if works_normally { BTreeSet::new() } else { remembered_seeds(node) },
-            has_only_stored_peers: last_reply == LastReply::Never
-                && has_only_remembered_seeds(node),
+            stored_peers: if works_normally { BTreeSet::new() } else { stored_seeds(node) },
+            has_only_stored_peers: last_reply == LastReply::Never && has_only_stored_seeds(node),
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.time_awake(&stats),

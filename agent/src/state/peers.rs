@@ -18,7 +18,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::mark_remembered_seeds;
+use chitchat::__internal::mark_stored_peers;
 use chitchat::{
     ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeState, NodeStatus, Notice,
     NoticeStream, OperatorNotice,
@@ -214,7 +214,7 @@ impl StoredPeers {
     fn pass_seeds(&self, node: &ChitchatHandle, configured: &[String]) -> Result<(), Error> {
         let seeds = self.seeds(configured);
         node.set_seeds(&seeds)?;
-        mark_remembered_seeds(node, &seeds[configured.len()..]);
+        mark_stored_peers(node, &seeds[configured.len()..]);
         Ok(())
     }
 
@@ -232,7 +232,7 @@ impl StoredPeers {
         has_new
     }
 
-    /// Live members first. Each node ranks them differently, so that all are remembered by some.
+    /// Live members first. Each node ranks them differently, so that all are stored by some.
     fn choose(&self, node: &ChitchatHandle, snapshot: &ClusterStateSnapshot) -> Peers {
         let others = snapshot
             .nodes()

@@ -1,4 +1,4 @@
-//! Handles a different node answering at the address of a member or of a remembered peer.
+//! Handles a different node answering at the address of a member or of a stored peer.
 //!
 //! This is routine where addresses are reused, as with Kubernetes pods, and the new node may belong
 //! to any cluster. The transport rejects that node, but no certificate is at fault, so no alert
@@ -37,11 +37,11 @@ pub(crate) fn reclassify(report: Report, shared: &Shared, limiter: &mut LogLimit
     }
 }
 
-/// Returns whether this node has the address only from a member or a remembered peer. Another
+/// Returns whether this node has the address only from a member or a stored peer. Another
 /// cluster at a configured seed is a mistake that the operator has to correct.
 fn may_be_reused(addr: &SocketAddr, is_of_member: bool, shared: &Shared) -> bool {
     let seeds = &shared.core_even_if_closed().seeds;
-    if is_of_member { !seeds.is_configured(addr) } else { seeds.only_remembers(addr) }
+    if is_of_member { !seeds.is_configured(addr) } else { seeds.is_only_stored(addr) }
 }
 
 /// A rejected certificate that names this cluster is a real fault, wherever it is presented.

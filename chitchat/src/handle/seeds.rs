@@ -28,23 +28,23 @@ pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTroubl
 }
 
 /// Marks the seeds that were only stored as peers before a restart, which makes them optional.
-pub fn mark_remembered_seeds(node: &ChitchatHandle, seeds: &[String]) {
+pub fn mark_stored_peers(node: &ChitchatHandle, seeds: &[String]) {
     let shared = node.shared();
     let mut core = shared.core_even_if_closed();
-    core.seeds.remembered = seeds.iter().cloned().collect();
+    core.seeds.only_stored = seeds.iter().cloned().collect();
     pass_facts(&mut core);
     shared.wake.notify_one();
 }
 
-/// Returns the seeds that were [only stored as peers](mark_remembered_seeds).
+/// Returns the seeds that were [only stored as peers](mark_stored_peers).
 #[must_use]
-pub fn remembered_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
-    node.shared().core_even_if_closed().seeds.remembered.clone()
+pub fn stored_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
+    node.shared().core_even_if_closed().seeds.only_stored.clone()
 }
 
-/// Returns whether the node has no live peer, and only remembered seeds can lead it to one.
+/// Returns whether the node has no live peer, and only stored seeds can lead it to one.
 #[must_use]
-pub fn has_only_remembered_seeds(node: &ChitchatHandle) -> bool {
+pub fn has_only_stored_seeds(node: &ChitchatHandle) -> bool {
     Inspector::new(&node.shared().core_even_if_closed().node).has_only_stored_peers()
 }
 

@@ -26,7 +26,7 @@ pub(crate) const FAILURE_GRACE: Duration = Duration::from_secs(10);
 pub(crate) struct Seeds {
     pub(crate) by_name: BTreeMap<Arc<str>, Seed>,
     /// The seeds that were not configured, but stored as peers before a restart.
-    pub(crate) remembered: BTreeSet<String>,
+    pub(crate) only_stored: BTreeSet<String>,
     /// The addresses that have a closed port or no route.
     unreachable: BTreeSet<SocketAddr>,
     /// The addresses whose port was closed according to the latest report about them.
@@ -74,9 +74,9 @@ impl Seeds {
         addrs.into_iter().copied().collect()
     }
 
-    /// Returns the seeds that were not merely remembered.
+    /// Returns the seeds that were not merely stored.
     fn configured(&self) -> impl Iterator<Item = (&Arc<str>, &Seed)> {
-        self.by_name.iter().filter(|(name, _)| !self.remembered.contains(&***name))
+        self.by_name.iter().filter(|(name, _)| !self.only_stored.contains(&***name))
     }
 
     /// Returns whether the configuration lists this address itself, rather than a name that has it.
@@ -92,7 +92,7 @@ impl Seeds {
     }
 
     /// Returns whether this address is a seed only because a peer had it before a restart.
-    pub(crate) fn only_remembers(&self, addr: &SocketAddr) -> bool {
+    pub(crate) fn is_only_stored(&self, addr: &SocketAddr) -> bool {
         self.by_name.values().any(|seed| seed.addrs.contains(addr)) && !self.is_configured(addr)
     }
 
@@ -165,13 +165,13 @@ pub(crate) fn set(shared: &Shared, names: Vec<String>) -> Result<(), CloseReason
     })
 }
 
-/// Records a notice which shows that the remembered seeds are not gone.
+/// Records a notice which shows that the stored seeds are not gone.
 pub(crate) fn observe_notice(core: &mut Core, notice: &OperatorNotice) {
     let seeds = &mut core.seeds;
     let is_rejection = match notice {
         OperatorNotice::Transport(
             Report::IdentityRejected { addr, .. } | Report::RejectedByPeer { addr, .. },
-        ) => seeds.only_remembers(addr),
+        ) => seeds.is_only_stored(addr),
         OperatorNotice::Node(Notice::NodeRejected { .. }) => true,
         _ => false,
     };
@@ -187,12 +187,12 @@ pub(crate) fn is_routine(core: &Core, report: &Report, locals: &[SocketAddr]) ->
     is_about_former_address(core, report) || may_other_family_work(core, report, locals)
 }
 
-/// Returns whether a report only says that a remembered address is unreachable, although the node has
+/// Returns whether a report only says that a stored address is unreachable, although the node has
 /// found a peer. That is normal after a restart with new addresses, and needs no warning.
 fn is_about_former_address(core: &Core, report: &Report) -> bool {
     let Report::Unreachable { node_id: None, addr, .. } = report else { return false };
     // `live_nodes` includes this node.
-    core.seeds.only_remembers(addr) && core.node.snapshot().live_nodes().nth(1).is_some()
+    core.seeds.is_only_stored(addr) && core.node.snapshot().live_nodes().nth(1).is_some()
 }
 
 /// Returns whether a report only says that one address family fails, while a starting node may still

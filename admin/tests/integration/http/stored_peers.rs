@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use chitchat::__internal::mark_remembered_seeds;
+use chitchat::__internal::mark_stored_peers;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::api::{NodeCondition, ProblemKind};
@@ -23,7 +23,7 @@ async fn restart(network: &MemoryNetwork, configured: &[&str]) -> ChitchatHandle
     let builder = ChitchatConfig::builder("test", "a").listen([OWN]).tokio_clock();
     let config = builder.seeds([configured, &[STORED]].concat()).build().expect("a configuration");
     let node = chitchat::spawn(config, network.transport()).await.expect("the node starts");
-    mark_remembered_seeds(&node, &[STORED.to_owned()]);
+    mark_stored_peers(&node, &[STORED.to_owned()]);
     node
 }
 
@@ -79,7 +79,7 @@ async fn a_first_node_reports_its_stored_peers_for_as_long_as_they_are_missing()
     }
 
     node.set_seeds([OWN]).expect("it runs");
-    mark_remembered_seeds(&node, &[]);
+    mark_stored_peers(&node, &[]);
     assert_eq!(condition(&app).await.problems, []);
 }
 

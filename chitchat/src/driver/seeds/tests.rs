@@ -12,7 +12,7 @@ use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use crate::handle::seeds::{LookupTrouble, lookup_troubles, mark_remembered_seeds};
+use crate::handle::seeds::{LookupTrouble, lookup_troubles, mark_stored_peers};
 use crate::shared::seeds::observe_report;
 use crate::{ChitchatConfig, ChitchatHandle, Notice, OperatorNotice};
 
@@ -264,9 +264,9 @@ async fn a_start_waits_for_a_silent_seed_only_if_it_is_configured_and_names_it()
         publish(NAME, configured, Duration::ZERO);
         let _seed = start(&network, 1, &[]).await;
         sleep(seconds(5)).await;
-        let remembered = [8, 9].map(|host| addr(host).to_string());
-        let node = start(&network, 2, &[NAME, &remembered[0], &remembered[1]]).await;
-        mark_remembered_seeds(&node, &remembered);
+        let stored = [8, 9].map(|host| addr(host).to_string());
+        let node = start(&network, 2, &[NAME, &stored[0], &stored[1]]).await;
+        mark_stored_peers(&node, &stored);
         assert_eq!(awaited_seeds(&node).await, awaited);
     }
 }
@@ -314,9 +314,9 @@ async fn a_seed_with_both_families_is_reported_only_if_both_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_node_without_peers_warns_about_a_remembered_address() {
+async fn only_a_node_without_peers_warns_about_a_stored_address() {
     let log = Log::start("chitchat", Level::INFO);
-    let [peer, absent, remembered] = [1, 8, 9].map(|host| addr(host).to_string());
+    let [peer, absent, stored] = [1, 8, 9].map(|host| addr(host).to_string());
 
     for has_peer in [false, true] {
         // Like timeouts, the reports come later than the replies.
@@ -325,8 +325,8 @@ async fn only_a_node_without_peers_warns_about_a_remembered_address() {
         conditions.report_unreachable = false;
         network.set_conditions(conditions);
         let _peer = start(&network, if has_peer { 1 } else { 3 }, &["10.0.0.7:7280"]).await;
-        let node = start(&network, 2, &[&peer, &absent, &remembered]).await;
-        mark_remembered_seeds(&node, std::slice::from_ref(&remembered));
+        let node = start(&network, 2, &[&peer, &absent, &stored]).await;
+        mark_stored_peers(&node, std::slice::from_ref(&stored));
         sleep(node.gossip_interval()).await;
         assert_eq!(live(&node) == 2, has_peer);
 
@@ -338,7 +338,7 @@ async fn only_a_node_without_peers_warns_about_a_remembered_address() {
             lines.iter().any(|(_, line)| line.contains("is unreachable") && line.contains(seed))
         };
         assert!(warns_about(&absent), "{lines:?}");
-        assert_eq!(warns_about(&remembered), !has_peer, "{lines:?}");
+        assert_eq!(warns_about(&stored), !has_peer, "{lines:?}");
     }
 }
 
@@ -348,7 +348,7 @@ async fn the_advice_to_remove_a_silent_seed_is_only_for_a_configured_address() {
     let silent = addr(9).to_string();
     publish(NAME, &[1, 9], Duration::ZERO);
 
-    for (seeds, remembered, is_advised) in [
+    for (seeds, stored, is_advised) in [
         (&[NAME][..], vec![], false),
         (&[NAME, "10.0.0.1:7280"], vec![], false),
         (&[NAME, &silent], vec![silent.clone()], false),
@@ -362,7 +362,7 @@ async fn the_advice_to_remove_a_silent_seed_is_only_for_a_configured_address() {
         sleep(seconds(5)).await;
 
         let node = start(&network, 2, seeds).await;
-        mark_remembered_seeds(&node, &remembered);
+        mark_stored_peers(&node, &stored);
         assert_eq!(awaited_seeds(&node).await, [addr(9)]);
 
         let lines = log.take();
