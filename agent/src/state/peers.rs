@@ -8,9 +8,8 @@
 //! that stop, the first still knows the second. A member that is no longer trusted stays stored as
 //! long as a dead one, because all may have got a new secret at once.
 //!
-//! Nobody has asked for a default directory, so its peers count for less. Those on loopback belong to
-//! an experiment, and are not stored. The others are soon *dismissed* as seeds, and only contacted now
-//! and then. They are dropped if the node starts with entirely different seeds.
+//! Nobody has asked for a default directory, so its peers on loopback, which belong to an
+//! experiment, are not stored. The others are dropped if the node starts with entirely different seeds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,7 +23,6 @@ use chitchat::{
     NoticeStream, OperatorNotice,
 };
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::row::{Kind, Row};
@@ -34,13 +32,11 @@ use super::upkeep::on_disk;
 const MAX_PEERS: usize = 32;
 /// Least time between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time until a write that failed is repeated, or dismissed peers are contacted again.
+/// Time until a write that failed is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// For this many gossip intervals after it is synced, every node still tries its missing peers. Its
 /// seed may have restarted, and know none of them.
 const SEARCH_INTERVALS: u32 = 20;
-/// How long a node waits for the peers of a default directory. It reports being alone after 10 s.
-const DISMISS_AFTER: Duration = Duration::from_secs(9);
 
 type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
 
@@ -64,7 +60,6 @@ pub(crate) struct StoredPeers {
     written: Peers,
     /// Peers of the last run that are still sought.
     missing: Peers,
-    is_dismissed: bool,
     /// Members of this run that were removed as untrusted. The node tries their addresses itself.
     untrusted: Peers,
     is_failing: bool,
@@ -84,7 +79,6 @@ impl StoredPeers {
         StoredPeers {
             store,
             missing: written.clone(),
-            is_dismissed: false,
             untrusted: Peers::new(),
             written,
             is_failing: false,
@@ -104,8 +98,7 @@ impl StoredPeers {
 
     /// The configured seeds, followed by the addresses of stored peers.
     pub(crate) fn seeds(&self, configured: &[String]) -> Vec<String> {
-        let stored =
-            self.missing_addrs().filter(|it| !self.is_dismissed && !configured.contains(it));
+        let stored = self.missing_addrs().filter(|it| !configured.contains(it));
         configured.iter().cloned().chain(stored).collect()
     }
 
@@ -134,8 +127,6 @@ impl StoredPeers {
         });
         let mut has_searched = false;
         let mut notices = node.notices();
-        let mut dismissal = pin!(sleep(DISMISS_AFTER));
-        let mut contacts = JoinSet::new();
 
         loop {
             let snapshot = members.current();
@@ -163,7 +154,6 @@ impl StoredPeers {
             drop(snapshot);
             self.write(peers).await;
 
-            let is_seeking = self.store.location.is_default() && !self.missing.is_empty();
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}
@@ -172,10 +162,6 @@ impl StoredPeers {
                 () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
                 () = &mut untrusted_expiry, if !self.untrusted.is_empty() => self.untrusted.clear(),
                 () = sleep(RETRY_INTERVAL), if self.is_failing => {}
-                () = &mut dismissal, if is_seeking => {
-                    self.dismiss(&node, &mut contacts)?;
-                    dismissal.set(sleep(RETRY_INTERVAL));
-                }
                 Some((peer, answer)) = self.removals.recv() => {
                     let was_stored = self.remove(&peer);
                     self.pass_seeds(&node, &configured.borrow())?;
@@ -185,18 +171,6 @@ impl StoredPeers {
                 }
             }
         }
-    }
-
-    /// Stops waiting for the missing peers, unless a member has responded. After that, contacts them.
-    fn dismiss(&mut self, node: &ChitchatHandle, contacts: &mut JoinSet<()>) -> Result<(), Error> {
-        *contacts = JoinSet::new();
-        for addr in self.missing_addrs().filter(|_| self.is_dismissed) {
-            let node = node.clone();
-            contacts.spawn(async move { drop(node.contact(addr).await) });
-        }
-
-        self.is_dismissed |= node.health()?.is_empty();
-        Ok(())
     }
 
     fn remove(&mut self, peer: &str) -> bool {

@@ -47,8 +47,8 @@ impl Join {
             let mut at_seed = members.filter(|member| member.contact.is_at(seed)).peekable();
             at_seed.peek().is_some() && at_seed.all(|member| !self.catch_up.is_elder(member))
         };
-        let is_among_seeds = self.seeds.include_this_node(inputs);
-        let has_no_elder = |seed| is_new(seed) || (is_among_seeds && self.seeds.is_closed(seed));
+        let is_seed = self.seeds.is_sought(inputs);
+        let has_no_elder = |seed| is_new(seed) || (is_seed && self.seeds.is_closed(seed));
         let are_new =
             self.seeds.are_resolved(inputs) && self.seeds.others(inputs).all(has_no_elder);
 
@@ -59,9 +59,6 @@ impl Join {
         } else {
             SeedsFound::Other
         };
-        // Without configured seeds, a node is the one that others are given as theirs.
-        let is_first = self.seeds.addrs.iter().all(|addr| self.seeds.is_stored(addr));
-        let is_seed = is_among_seeds || (is_first && self.seeds.are_resolved(inputs));
         self.catch_up.start_round(inputs.members, seeds, is_seed, inputs.heartbeat, inputs.now);
     }
 

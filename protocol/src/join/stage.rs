@@ -93,7 +93,7 @@ impl Join {
         let others = self.seeds.others(inputs).filter(|addr| !self.seeds.is_stored(addr));
         let rounds_to_wait = u64::from(BOOTSTRAP_WAIT.0) * others.count() as u64;
 
-        self.seeds.include_this_node(inputs) && inputs.rounds > rounds_to_wait
+        self.seeds.is_sought(inputs) && inputs.rounds > rounds_to_wait
     }
 
     /// Returns whether the member at a seed address has died or left, and took no state with it that

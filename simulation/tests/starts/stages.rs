@@ -73,6 +73,33 @@ fn stored_peers_are_awaited_for_a_minute_unless_one_has_rejected_the_node() {
 }
 
 #[test]
+fn a_seed_stops_waiting_for_stored_peers_early_only_if_all_ports_are_closed() {
+    // Hosts 1 and 2 are stored peers.
+    let cases: [(&[HostId], &[HostId], _); 7] = [
+        (&[1, 2], &[1, 2], JoinStage::Synced),
+        (&[0, 1, 2], &[1, 2], JoinStage::Synced),
+        (&[0, 1, 2, 3], &[1, 2, 3], JoinStage::Synced),
+        (&[0, 1, 2], &[1], JoinStage::Started),
+        (&[0, 1, 2, 3], &[3], JoinStage::Started),
+        (&[0, 1, 2, 3], &[1, 2], JoinStage::Started),
+        (&[1, 2, 3], &[1, 2, 3], JoinStage::Started),
+    ];
+    for (seeds, closed, expected) in cases {
+        let mut sim = first_node(seeds, |facts| {
+            facts.stored_peers = [1, 2].map(Sim::addr_of).into();
+            facts.closed = closed.iter().copied().map(Sim::addr_of).collect();
+        });
+        sim.run_rounds(5);
+        assert_eq!(stage(&sim, 0), JoinStage::Started);
+
+        for rounds in [2, 100] {
+            sim.run_rounds(rounds);
+            assert_eq!(stage(&sim, 0), expected, "seeds {seeds:?}, closed {closed:?}");
+        }
+    }
+}
+
+#[test]
 fn a_node_catches_up_although_its_oversized_seed_fails_before_it_can_vouch() {
     let mut sim = first_node(&[0], |_| {});
     sim.set(0, "key", &text_of(20_000, 1));

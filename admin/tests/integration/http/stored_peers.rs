@@ -19,6 +19,15 @@ const OWN: &str = "10.0.0.1:7280";
 const STORED: &str = "10.0.0.2:7280";
 const MINUTE: Duration = Duration::from_mins(1);
 
+/// A network on which an address without a node is silent, instead of closed.
+fn silent_network() -> MemoryNetwork {
+    let network = MemoryNetwork::new(1);
+    let mut conditions = Conditions::default();
+    conditions.report_unreachable = false;
+    network.set_conditions(conditions);
+    network
+}
+
 async fn restart(network: &MemoryNetwork, configured: &[&str]) -> ChitchatHandle {
     let builder = ChitchatConfig::builder("test", "a").listen([OWN]).tokio_clock();
     let config = builder.seeds([configured, &[STORED]].concat()).build().expect("a configuration");
@@ -41,7 +50,7 @@ async fn condition(app: &Router) -> NodeCondition {
 async fn a_first_node_waits_a_minute_for_stored_peers_and_keeps_trying_them() {
     // The last seed is the host's own name, as Debian resolves it.
     for configured in [&[][..], &[OWN], &["127.0.1.1:7280"]] {
-        let network = MemoryNetwork::new(1);
+        let network = silent_network();
         let node = restart(&network, configured).await;
         let app = router(node.clone());
 
@@ -60,8 +69,18 @@ async fn a_first_node_waits_a_minute_for_stored_peers_and_keeps_trying_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_first_node_is_soon_caught_up_if_all_ports_are_closed() {
+    for configured in [&[][..], &[OWN], &[OWN, "10.0.0.3:7280", "10.0.0.4:7280"]] {
+        let app = router(restart(&MemoryNetwork::new(1), configured).await);
+
+        sleep(Duration::from_secs(7)).await;
+        assert!(condition(&app).await.caught_up, "{configured:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_node_reports_its_stored_peers_for_as_long_as_they_are_missing() {
-    let node = restart(&MemoryNetwork::new(1), &[OWN]).await;
+    let node = restart(&silent_network(), &[OWN]).await;
     let app = router(node.clone());
 
     for (pause, is_waiting) in [(MINUTE / 2, true), (10 * MINUTE, false)] {

@@ -138,18 +138,20 @@ fn a_deleted_value_is_erased_from_the_disk() {
 }
 
 #[test]
-fn other_peers_are_stored_but_soon_neither_delay_the_node_nor_raise_a_problem() {
+fn other_peers_are_awaited_until_they_are_forgotten() {
     let home = home_with_remote_peer();
 
     let agent = start(home.path(), &[]);
 
-    assert!(agent.get("/v1/seeds").contains("2001:db8::2"));
-    block_until("the node is caught up", || {
-        let condition: NodeCondition =
-            serde_json::from_str(&agent.get("/v1/condition")).expect("JSON");
-        condition.caught_up && condition.problems.is_empty()
-    });
-    assert!(has_remote_peer(home.path()), "the node keeps looking for it");
+    let condition =
+        || -> NodeCondition { serde_json::from_str(&agent.get("/v1/condition")).expect("JSON") };
+    block_until("the node is ready", || condition().ready);
+    assert_eq!(condition().problems[0].reason, "no stored peer has responded");
+
+    agent.run(&["forget", "peer"]).success();
+    block_until("the node is caught up", || condition().caught_up);
+    assert_eq!(condition().problems, []);
+    assert!(!has_remote_peer(home.path()));
 }
 
 #[test]

@@ -28,7 +28,8 @@ pub struct SeedFacts {
     /// The seed addresses that were not configured, but stored as peers before a restart.
     ///
     /// They are [optional](crate::Node::set_optional_seed_addrs). A node that has no other seeds
-    /// waits a minute for them, and then counts as its own only seed.
+    /// waits a minute for them, or until all are [`closed`](Self::closed), and then counts as its
+    /// own only seed.
     pub stored_peers: BTreeSet<SocketAddr>,
     /// Whether a stored peer and this node have rejected each other.
     ///
@@ -48,16 +49,21 @@ impl Seeds {
         self.facts.stored_peers.contains(addr)
     }
 
-    /// Returns whether no node is running at a configured seed address, or has been since the start.
+    /// Returns whether no node is running at a seed address, or has been since the start.
     pub(in crate::join) fn is_closed(&self, addr: &SocketAddr) -> bool {
-        self.facts.closed.contains(addr)
-            && !self.is_stored(addr)
-            && !self.replied.contains_key(addr)
+        self.facts.closed.contains(addr) && !self.replied.contains_key(addr)
+    }
+
+    /// Returns whether the members of a running cluster would contact this node as their seed.
+    pub(in crate::join) fn is_sought(&self, inputs: Inputs<'_>) -> bool {
+        // Without configured seeds, a node is the one that others are given as theirs.
+        let is_first = self.addrs.iter().all(|addr| self.is_stored(addr));
+        self.include_this_node(inputs) || (is_first && self.are_resolved(inputs))
     }
 
     /// Returns the addresses of other seeds that have not replied, and are worth waiting for.
     pub(crate) fn silent(&self, inputs: Inputs<'_>) -> impl Iterator<Item = &SocketAddr> {
-        let is_seed = self.include_this_node(inputs);
+        let is_seed = self.is_sought(inputs);
         let is_settled =
             move |addr| self.replied.contains_key(addr) || (is_seed && self.is_closed(addr));
         self.others(inputs).filter(move |addr| !is_settled(addr))
