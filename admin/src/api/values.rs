@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 pub struct Values {
     /// Whether the responding member is cut off: all other nodes in the list, and at least two, have
     /// fallen silent together. A stream keeps their entries, whereas a single read may lack them.
+    /// It is also true while a restarted agent has not rejoined its stored peers.
     pub stale: bool,
     /// The entries, sorted by key and then by node.
     pub values: Vec<ValueEntry>,

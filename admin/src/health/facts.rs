@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use chitchat::__internal::{has_only_stored_seeds, join_stage, stored_seeds};
+use chitchat::__internal::{join_stage, missing_stored_peers, silent_seeds, stored_seeds};
 use chitchat::protocol::JoinStage;
 use chitchat::transport::TransportStats;
 use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
@@ -54,7 +54,9 @@ pub(super) struct Facts<'a> {
     /// The seeds that were not configured, but stored as peers before a restart. It is left empty
     /// while the node works normally.
     pub(super) stored_peers: BTreeSet<String>,
-    /// The node has met no peer since its start, and only stored peers can lead it to one.
+    /// The addresses of all stored peers, until the node has rejoined a cluster.
+    pub(super) missing_peers: BTreeSet<String>,
+    /// The node has met no peer since its start, and waits for no configured seed.
     pub(super) has_only_stored_peers: bool,
     pub(super) busy_seed: Option<SocketAddr>,
     /// Why a seed cannot be reached and what to do, if the transport has reported both.
@@ -82,6 +84,12 @@ impl Facts<'_> {
         let members =
             if works_normally { BTreeMap::new() } else { node.health().unwrap_or_default() };
 
+        let stored_peers = if works_normally { BTreeSet::new() } else { stored_seeds(node) };
+        let missing_peers = missing_stored_peers(node);
+        let has_only_stored_peers = last_reply == LastReply::Never
+            && !missing_peers.is_empty()
+            && silent_seeds(node).iter().all(|seed| stored_peers.contains(seed));
+
         let expires_at = stats.transport.credentials_expire_at;
         Facts {
             close_reason: node.close_reason(),
@@ -93,8 +101,9 @@ impl Facts<'_> {
             last_reply,
             members,
             rejections: checkup.rejections.recent(),
-            stored_peers: if works_normally { BTreeSet::new() } else { stored_seeds(node) },
-            has_only_stored_peers: last_reply == LastReply::Never && has_only_stored_seeds(node),
+            stored_peers,
+            missing_peers,
+            has_only_stored_peers,
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.time_awake(&stats),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chitchat::__internal::{join_stage, reach_stage, stale_replicas};
+use chitchat::__internal::{join_stage, missing_stored_peers, reach_stage, stale_replicas};
 use chitchat::protocol::JoinStage;
 use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
@@ -63,11 +63,9 @@ impl Checkup {
         Facts::gather(self).held_back()
     }
 
-    /// Whether the node depends on its stored peers, and has received no member's state yet.
+    /// Whether the node has stored peers, and has not caught up with any peer since its start.
     pub(crate) fn misses_stored_peers(&self) -> bool {
-        let facts = Facts::gather(self);
-        let awaits_first_state = facts.snapshot.len() == 1 && !facts.members.is_empty();
-        facts.has_only_stored_peers || (awaits_first_state && !facts.stored_peers.is_empty())
+        !missing_stored_peers(&self.node).is_empty()
     }
 
     /// The time since the start, without pauses of this process.

@@ -282,7 +282,7 @@ impl Facts<'_> {
     /// This outlasts the wait for them, because the node cannot tell whether they are gone, or still
     /// run where it cannot reach them.
     fn missing_stored_peers(&self) -> Finding {
-        let stored = Vec::from_iter(self.stored_peers.iter().cloned());
+        let stored = Vec::from_iter(self.missing_peers.iter().cloned());
         let advice = self.seed_advice("a stored peer", &stored);
         let wait = if self.has_state {
             ""

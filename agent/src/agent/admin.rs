@@ -159,8 +159,9 @@ async fn forget_stored_peer(
     let peer = encoded.map(|peer| percent_decode_str(peer).decode_utf8_lossy().into_owned());
     let response = next.run(request).await;
 
-    let is_unknown = response.status() == StatusCode::NOT_FOUND;
-    let Some((peer, remover)) = peer.zip(remover).filter(|_| is_unknown) else { return response };
+    // A peer stays stored until the node has rejoined, even if it is a member.
+    let is_gone = matches!(response.status(), StatusCode::OK | StatusCode::NOT_FOUND);
+    let Some((peer, remover)) = peer.zip(remover).filter(|_| is_gone) else { return response };
     let was_stored = remover.remove(peer.clone()).await;
     if was_stored { Json(json!({ "node_id": peer })).into_response() } else { response }
 }

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::mark_stored_peers;
+use chitchat::__internal::{mark_stored_peers, rejoined};
 use chitchat::{
     ChitchatHandle, ClusterStateSnapshot, Error, NodeId, NodeState, NodeStatus, Notice,
     NoticeStream, OperatorNotice,
@@ -34,7 +34,7 @@ const MAX_PEERS: usize = 32;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time until a write that failed is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// For this many gossip intervals after it is synced, every node still tries its missing peers. Its
+/// For this many gossip intervals after it has rejoined, every node still tries its missing peers. Its
 /// seed may have restarted, and know none of them.
 const SEARCH_INTERVALS: u32 = 20;
 
@@ -98,15 +98,15 @@ impl StoredPeers {
 
     /// The configured seeds, followed by the addresses of stored peers.
     pub(crate) fn seeds(&self, configured: &[String]) -> Vec<String> {
-        let stored = self.missing_addrs().filter(|it| !configured.contains(it));
+        let stored = self.missing_addrs().into_iter().filter(|it| !configured.contains(it));
         configured.iter().cloned().chain(stored).collect()
     }
 
-    fn missing_addrs(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn missing_addrs(&self) -> Vec<String> {
         let addrs = self.missing.values().flat_map(|addrs| crate::families::private_or_all(addrs));
         // Members choose their addresses, and one bad seed would keep the node from starting.
         let usable = addrs.filter(|addr| addr.port() != 0 && !addr.ip().is_unspecified());
-        usable.map(ToString::to_string)
+        usable.map(ToString::to_string).collect()
     }
 
     /// Keeps the store and the node's seeds up to date, until the node ends.
@@ -122,7 +122,7 @@ impl StoredPeers {
         let mut has_joined = false;
         let mut search = pin!(async {
             // An error ends the loop below.
-            let _ = node.synced().await;
+            let _ = rejoined(&node).await;
             sleep(node.gossip_interval() * SEARCH_INTERVALS).await;
         });
         let mut has_searched = false;
@@ -157,7 +157,7 @@ impl StoredPeers {
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}
-                Ok(_) = node.joined(), if !has_joined => has_joined = true,
+                Ok(()) = rejoined(&node), if !has_joined => has_joined = true,
                 () = &mut search, if !has_searched => has_searched = true,
                 () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
                 () = &mut untrusted_expiry, if !self.untrusted.is_empty() => self.untrusted.clear(),
@@ -186,9 +186,8 @@ impl StoredPeers {
     }
 
     fn pass_seeds(&self, node: &ChitchatHandle, configured: &[String]) -> Result<(), Error> {
-        let seeds = self.seeds(configured);
-        node.set_seeds(&seeds)?;
-        mark_stored_peers(node, &seeds[configured.len()..]);
+        node.set_seeds(self.seeds(configured))?;
+        mark_stored_peers(node, &self.missing_addrs(), configured);
         Ok(())
     }
 

@@ -526,8 +526,9 @@ impl Driver {
     fn publish_progress(&self, core: &Core) {
         let last = *self.shared.progress.borrow();
         let left = last.left.or_else(|| core.node.leave_outcome());
+        let has_cluster_state = Inspector::new(&core.node).has_cluster_state();
 
-        let progress = Progress { stage: core.node.join_stage(), left };
+        let progress = Progress { stage: core.node.join_stage(), has_cluster_state, left };
         if progress != last {
             self.shared.progress.send_replace(progress);
         }

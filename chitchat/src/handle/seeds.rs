@@ -7,6 +7,7 @@ use chitchat_protocol::__internal::Inspector;
 
 use crate::handle::ChitchatHandle;
 use crate::shared::seeds::{Seed, pass_facts};
+use crate::types::error::Error;
 
 /// A problem with the DNS lookups of a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,11 +28,13 @@ pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTroubl
     troubled.map(|(name, seed)| (Arc::clone(name), trouble(seed))).collect()
 }
 
-/// Marks the seeds that were only stored as peers before a restart, which makes them optional.
-pub fn mark_stored_peers(node: &ChitchatHandle, seeds: &[String]) {
+/// Marks the seeds that were `stored` as peers before a restart. They are optional, unless they are
+/// also `configured`.
+pub fn mark_stored_peers(node: &ChitchatHandle, stored: &[String], configured: &[String]) {
     let shared = node.shared();
     let mut core = shared.core_even_if_closed();
-    core.seeds.only_stored = seeds.iter().cloned().collect();
+    core.seeds.stored = stored.iter().cloned().collect();
+    core.seeds.only_stored = stored.iter().filter(|it| !configured.contains(it)).cloned().collect();
     pass_facts(&mut core);
     shared.wake.notify_one();
 }
@@ -42,10 +45,25 @@ pub fn stored_seeds(node: &ChitchatHandle) -> BTreeSet<String> {
     node.shared().core_even_if_closed().seeds.only_stored.clone()
 }
 
-/// Returns whether the node has no live peer, and only stored seeds can lead it to one.
+/// Returns the addresses of the stored peers, unless the node has [`rejoined`].
+///
+/// While there are any, the node's cluster may be running without it, even if it counts as synced.
 #[must_use]
-pub fn has_only_stored_seeds(node: &ChitchatHandle) -> bool {
-    Inspector::new(&node.shared().core_even_if_closed().node).has_only_stored_peers()
+pub fn missing_stored_peers(node: &ChitchatHandle) -> BTreeSet<String> {
+    let shared = node.shared();
+    if shared.progress.borrow().has_cluster_state {
+        return BTreeSet::new();
+    }
+    shared.core_even_if_closed().seeds.stored.clone()
+}
+
+/// Waits until the node has caught up with peers, and not merely as its own only seed.
+///
+/// # Errors
+///
+/// Returns [`Error::Closed`] if the node stops first.
+pub async fn rejoined(node: &ChitchatHandle) -> Result<(), Error> {
+    node.wait_for(|progress| progress.has_cluster_state.then_some(())).await
 }
 
 /// Returns the seeds from which the node is still waiting for a reply, as they were given to it.

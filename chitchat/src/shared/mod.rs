@@ -67,6 +67,8 @@ pub(crate) enum StopRequest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) stage: JoinStage,
+    /// Whether the node has caught up with peers, and not merely as its own only seed.
+    pub(crate) has_cluster_state: bool,
     /// The outcome of a graceful leave, once it has finished.
     pub(crate) left: Option<LeaveOutcome>,
 }

@@ -25,7 +25,9 @@ pub(crate) const FAILURE_GRACE: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Seeds {
     pub(crate) by_name: BTreeMap<Arc<str>, Seed>,
-    /// The seeds that were not configured, but stored as peers before a restart.
+    /// The seeds that were stored as peers before a restart.
+    pub(crate) stored: BTreeSet<String>,
+    /// Those of them that are not also configured.
     pub(crate) only_stored: BTreeSet<String>,
     /// The addresses that have a closed port or no route.
     unreachable: BTreeSet<SocketAddr>,

@@ -47,7 +47,7 @@ pub(crate) async fn values(
 
     if !is_stream {
         view.require_caught_up("try again later").await?;
-        let tracker = Tracker::new(&view, &selection, view.node.snapshot())?;
+        let tracker = Tracker::new(&view, &selection)?;
         return Ok(json_parts::respond(describe(Arc::new(tracker.list()))));
     }
 
@@ -75,7 +75,7 @@ async fn follow(
     view.checkup.caught_up().await?;
 
     let mut snapshots = view.node.watcher();
-    let mut tracker = Tracker::new(view, selection, snapshots.current())?;
+    let mut tracker = Tracker::new(view, selection)?;
     tracker.recall()?;
     lists.send_replace(Arc::new(tracker.list()));
 

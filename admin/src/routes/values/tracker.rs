@@ -34,20 +34,16 @@ pub(super) struct Tracker<'a> {
     /// The nodes that have kept entries, and since when.
     kept: BTreeMap<NodeId, Instant>,
     outage: Option<Outage>,
-    /// The node has restarted while it was cut off, so it has no state of the others.
+    /// The node has restarted, and not rejoined its cluster yet. The other nodes are left out until
+    /// it has, because their states arrive one by one.
     misses_stored_peers: bool,
 }
 
 impl<'a> Tracker<'a> {
-    pub(super) fn new(
-        view: &'a View,
-        selection: &'a Selection,
-        snapshot: Arc<ClusterStateSnapshot>,
-    ) -> Result<Self, Error> {
-        let is_candidate = |state: &&Arc<NodeState>| {
-            !snapshot.is_self(state.id()) && !selection.last_known(state).is_empty()
-        };
-        let candidates = snapshot.nodes().filter(is_candidate).map(|state| &state.id().node_id);
+    pub(super) fn new(view: &'a View, selection: &'a Selection) -> Result<Self, Error> {
+        // In this order, so that the snapshot of a node that has rejoined has its cluster's state.
+        let misses_stored_peers = view.checkup.misses_stored_peers();
+        let snapshot = view.node.snapshot();
 
         let mut tracker = Tracker {
             view,
@@ -55,26 +51,42 @@ impl<'a> Tracker<'a> {
             snapshot: Arc::clone(&snapshot),
             nodes: BTreeMap::new(),
             kept: BTreeMap::new(),
-            outage: Outage::reconstruct(&view.node, candidates)?,
-            misses_stored_peers: view.checkup.misses_stored_peers(),
+            outage: None,
+            misses_stored_peers,
         };
         for state in snapshot.nodes() {
             tracker.update_node(&state.id().node_id)?;
         }
+
+        let candidates = tracker.candidates().map(|state| &state.id().node_id);
+        tracker.outage = Outage::reconstruct(&view.node, candidates)?;
         Ok(tracker)
     }
 
-    /// Adds the entries that an older tracker would be keeping, if this one begins in an outage.
+    /// Adds the entries that an older tracker would be keeping.
     pub(super) fn recall(&mut self) -> Result<(), Error> {
-        let silent = self.outage.as_ref().map(|outage| outage.nodes.clone()).unwrap_or_default();
-        for node_id in silent {
-            let Some(state) = self.snapshot.node(&node_id) else { continue };
-            let entries = self.selection.last_known(state);
-            self.nodes
-                .insert(node_id.clone(), Listed { incarnation: state.incarnation(), entries });
-            self.update_node(&node_id)?;
+        for state in Vec::from_iter(self.candidates().cloned()) {
+            let node_id = &state.id().node_id;
+            let is_in_outage = self.outage.as_ref().is_some_and(|it| it.nodes.contains(node_id));
+            let is_heard = matches!(Contact::of(&self.view.node, node_id)?, Contact::Heard);
+
+            if is_in_outage || is_heard {
+                let entries = self.selection.last_known(&state);
+                self.nodes
+                    .insert(node_id.clone(), Listed { incarnation: state.incarnation(), entries });
+                self.update_node(node_id)?;
+            }
         }
         Ok(())
+    }
+
+    /// The other nodes that would be in the list if they were alive, and no key had expired.
+    fn candidates(&self) -> impl Iterator<Item = &Arc<NodeState>> {
+        self.snapshot.nodes().filter(|state| {
+            !self.snapshot.is_self(state.id())
+                && !self.misses_stored_peers
+                && !self.selection.last_known(state).is_empty()
+        })
     }
 
     pub(super) fn list(&self) -> List {
@@ -104,6 +116,13 @@ impl<'a> Tracker<'a> {
 
     /// Like [`advance`](Self::advance), but also applies what has changed with time alone.
     pub(super) fn review(&mut self, snapshot: Arc<ClusterStateSnapshot>) -> Result<bool, Error> {
+        if self.misses_stored_peers && !self.view.checkup.misses_stored_peers() {
+            *self = Tracker::new(self.view, self.selection)?;
+            self.recall()?;
+            self.log_staleness();
+            return Ok(true);
+        }
+
         let mut changed = self.selection.changed_nodes(&self.snapshot, &snapshot);
         changed.extend(self.kept.keys().cloned());
         self.snapshot = snapshot;
@@ -113,8 +132,6 @@ impl<'a> Tracker<'a> {
 
     fn update(&mut self, node_ids: &BTreeSet<NodeId>) -> Result<bool, Error> {
         let was_stale = self.is_stale();
-        self.misses_stored_peers =
-            self.misses_stored_peers && self.view.checkup.misses_stored_peers();
 
         // The outage is judged by the previous list, from which these nodes may be about to vanish.
         let node = &self.view.node;
@@ -142,7 +159,10 @@ impl<'a> Tracker<'a> {
     fn update_node(&mut self, node_id: &NodeId) -> Result<bool, Error> {
         let before = self.nodes.remove(node_id);
         let kept_since = self.kept.remove(node_id).unwrap_or_else(Instant::now);
-        let Some(state) = self.snapshot.node(node_id) else { return Ok(before.is_some()) };
+        let is_shown = !self.misses_stored_peers || *node_id == self.snapshot.self_id().node_id;
+        let Some(state) = self.snapshot.node(node_id).filter(|_| is_shown) else {
+            return Ok(before.is_some());
+        };
         let incarnation = state.incarnation();
 
         let mut entries = self.selection.current(state);

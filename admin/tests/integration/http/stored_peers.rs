@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use chitchat::__internal::mark_stored_peers;
+use chitchat::__internal::{mark_stored_peers, rejoined};
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatHandle};
-use chitchat_admin::api::{NodeCondition, ProblemKind};
+use chitchat_admin::api::{NodeCondition, ProblemKind, Values};
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::text::incompressible;
-use chitchat_test_support::wait::until;
+use chitchat_test_support::wait::{soon, until};
 use tokio::time::sleep;
 
 use crate::http::common::{ask, get};
@@ -32,7 +32,8 @@ async fn restart(network: &MemoryNetwork, configured: &[&str]) -> ChitchatHandle
     let builder = ChitchatConfig::builder("test", "a").listen([OWN]).tokio_clock();
     let config = builder.seeds([configured, &[STORED]].concat()).build().expect("a configuration");
     let node = chitchat::spawn(config, network.transport()).await.expect("the node starts");
-    mark_stored_peers(&node, &[STORED.to_owned()]);
+    let configured = Vec::from_iter(configured.iter().map(ToString::to_string));
+    mark_stored_peers(&node, &[STORED.to_owned()], &configured);
     node
 }
 
@@ -79,6 +80,22 @@ async fn a_first_node_is_soon_caught_up_if_all_ports_are_closed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lists_stay_stale_despite_closed_ports_even_if_the_stored_peer_is_also_a_seed() {
+    for configured in [&[][..], &[OWN, "10.0.0.3:7280"], &[OWN, STORED]] {
+        let node = restart(&MemoryNetwork::new(1), configured).await;
+        let app = router_with(node.clone(), Access::full());
+        let is_stale = async || get::<Values>(&app, "/v1/values").await.stale;
+
+        sleep(2 * MINUTE).await;
+        assert!(is_stale().await, "{configured:?}");
+        assert_eq!(condition(&app).await.problems[0].details.as_deref(), Some(STORED));
+
+        mark_stored_peers(&node, &[], &[]);
+        assert!(!is_stale().await, "{configured:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_node_reports_its_stored_peers_for_as_long_as_they_are_missing() {
     let node = restart(&silent_network(), &[OWN]).await;
     let app = router(node.clone());
@@ -98,7 +115,7 @@ async fn a_first_node_reports_its_stored_peers_for_as_long_as_they_are_missing()
     }
 
     node.set_seeds([OWN]).expect("it runs");
-    mark_stored_peers(&node, &[]);
+    mark_stored_peers(&node, &[], &[]);
     assert_eq!(condition(&app).await.problems, []);
 }
 
@@ -142,7 +159,7 @@ async fn a_first_node_lists_no_targets_until_it_has_rejoined_a_stored_peer() {
     assert_eq!(status().await, StatusCode::SERVICE_UNAVAILABLE);
 
     let _peer = stored_peer(&network).await;
-    until("they meet", || node.snapshot().live_nodes().count() == 2).await;
+    soon("it rejoins", rejoined(&node)).await.expect("it runs");
     assert_eq!(status().await, StatusCode::OK);
 }
 
@@ -159,7 +176,7 @@ async fn a_first_node_reports_no_member_as_missing_until_it_has_rejoined_a_store
     assert_eq!(status("/v1/nodes/a").await, StatusCode::OK);
 
     let _peer = stored_peer(&network).await;
-    until("they meet", || node.snapshot().live_nodes().count() == 2).await;
+    soon("it rejoins", rejoined(&node)).await.expect("it runs");
     assert_eq!(status("/v1/nodes/c").await, StatusCode::NOT_FOUND);
 }
 
@@ -185,6 +202,7 @@ async fn a_first_node_lists_no_targets_while_the_state_of_a_late_stored_peer_is_
         assert_eq!(status().await, StatusCode::SERVICE_UNAVAILABLE, "after {seconds} s");
         sleep(Duration::from_secs(1)).await;
     }
+    soon("it rejoins", rejoined(&node)).await.expect("it runs");
     assert_eq!(status().await, StatusCode::OK);
 }
 

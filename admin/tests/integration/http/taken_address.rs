@@ -93,7 +93,7 @@ fn another_cluster_is_reported_at_a_configured_seed_but_not_at_a_stored_peer() {
             let _other = start(cluster, "b", new_secret(), seed, &[]).await;
             let node = start("blue", "a", new_secret(), reserved_addr(), &[seed]).await;
             if is_stored {
-                mark_stored_peers(&node, &[seed.to_string()]);
+                mark_stored_peers(&node, &[seed.to_string()], &[]);
             }
             let app = router(node.clone());
             let mut notices = node.notices();
@@ -130,7 +130,7 @@ async fn a_first_node_does_not_stop_waiting_for_a_stored_peer_that_it_rejects() 
         let stored = reserved_addr();
         let _peer = start(cluster, "b", new_secret(), stored, &[]).await;
         let node = start("blue", "a", new_secret(), reserved_addr(), &[stored]).await;
-        mark_stored_peers(&node, &[stored.to_string()]);
+        mark_stored_peers(&node, &[stored.to_string()], &[]);
         let app = router(node.clone());
         reported_rejections(&node).await;
 

@@ -266,7 +266,7 @@ async fn a_start_waits_for_a_silent_seed_only_if_it_is_configured_and_names_it()
         sleep(seconds(5)).await;
         let stored = [8, 9].map(|host| addr(host).to_string());
         let node = start(&network, 2, &[NAME, &stored[0], &stored[1]]).await;
-        mark_stored_peers(&node, &stored);
+        mark_stored_peers(&node, &stored, &[]);
         assert_eq!(awaited_seeds(&node).await, awaited);
     }
 }
@@ -326,7 +326,7 @@ async fn only_a_node_without_peers_warns_about_a_stored_address() {
         network.set_conditions(conditions);
         let _peer = start(&network, if has_peer { 1 } else { 3 }, &["10.0.0.7:7280"]).await;
         let node = start(&network, 2, &[&peer, &absent, &stored]).await;
-        mark_stored_peers(&node, std::slice::from_ref(&stored));
+        mark_stored_peers(&node, std::slice::from_ref(&stored), &[]);
         sleep(node.gossip_interval()).await;
         assert_eq!(live(&node) == 2, has_peer);
 
@@ -362,7 +362,7 @@ async fn the_advice_to_remove_a_silent_seed_is_only_for_a_configured_address() {
         sleep(seconds(5)).await;
 
         let node = start(&network, 2, seeds).await;
-        mark_stored_peers(&node, &stored);
+        mark_stored_peers(&node, &stored, &[]);
         assert_eq!(awaited_seeds(&node).await, [addr(9)]);
 
         let lines = log.take();

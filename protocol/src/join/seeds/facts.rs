@@ -69,14 +69,6 @@ impl Seeds {
         self.others(inputs).filter(move |addr| !is_settled(addr))
     }
 
-    /// Returns whether this node has no live peer, and only stored peers can lead it to one.
-    pub(crate) fn are_only_stored(&self, inputs: Inputs<'_>) -> bool {
-        !self.facts.stored_peers.is_empty()
-            && inputs.members.live() == 0
-            && self.are_resolved(inputs)
-            && self.others(inputs).all(|addr| self.is_stored(addr))
-    }
-
     /// Returns whether this node has waited in vain for its stored peers. It still contacts them.
     pub(in crate::join) fn have_stored_timed_out(&self, inputs: Inputs<'_>) -> bool {
         // Count rounds, so that a pause of the process does not count.

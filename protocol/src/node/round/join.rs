@@ -282,9 +282,9 @@ impl Inspector<'_> {
         self.node.join.seeds.silent(self.node.join_inputs()).copied().collect()
     }
 
-    /// Returns whether the node has no live peer, and only stored peers can lead it to one.
-    pub fn has_only_stored_peers(self) -> bool {
-        self.node.join.seeds.are_only_stored(self.node.join_inputs())
+    /// Returns whether the node has caught up with peers, and not merely as its own only seed.
+    pub fn has_cluster_state(self) -> bool {
+        self.node.join.catch_up.stage() >= JoinStage::CaughtUp
     }
 
     /// Returns whether the node still looks for a member at `addr` that it has removed as untrusted.
