@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use chitchat::__internal::Span as Brief;
-use chitchat::__internal::silent_seeds;
+use chitchat::__internal::{silent_seeds, stored_seeds};
 use chitchat::{ChitchatHandle, NodeHealth, NodeState, NodeStatus};
 use serde::Serialize;
 use tokio::sync::{Notify, watch};
@@ -49,12 +49,29 @@ impl View {
             return Ok(outcome?);
         }
 
-        let cause = match &silent_seeds(&self.node)[..] {
-            [] => String::new(),
-            [seed] => format!(", and the seed {seed} has not responded"),
-            seeds => format!(", and the seeds {} have not responded", listed(seeds)),
+        let awaited = self.describe_awaited()?;
+        Err(ErrorResponse::unavailable(format!("{NOT_CAUGHT_UP}{awaited}; {remedy}")))
+    }
+
+    /// Which addresses the node is waiting for, and how to end that. Empty if there are none.
+    fn describe_awaited(&self) -> Result<String, ErrorResponse> {
+        let only_stored = stored_seeds(&self.node);
+        let (stored, configured): (Vec<_>, Vec<_>) =
+            silent_seeds(&self.node).into_iter().partition(|seed| only_stored.contains(seed));
+
+        let has_found_peer = !self.node.health()?.is_empty();
+        let (noun, addrs, remedy) = if configured.is_empty() && !has_found_peer {
+            ("stored peer", stored, "run `chitchat forget` with its address")
+        } else {
+            ("seed", configured, "remove it from `seeds`")
         };
-        Err(ErrorResponse::unavailable(format!("{NOT_CAUGHT_UP}{cause}; {remedy}")))
+
+        let subject = match &addrs[..] {
+            [] => return Ok(String::new()),
+            [addr] => format!("the {noun} {addr} has"),
+            addrs => format!("the {noun}s {} have", listed(addrs)),
+        };
+        Ok(format!(", and {subject} not responded; if a {noun} is gone for good, {remedy}"))
     }
 
     /// Fails while the node misses its stored peers. It counts as caught up after a minute, but may

@@ -13,7 +13,7 @@ use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{soon, until};
 use tokio::time::sleep;
 
-use crate::http::common::{ask, get};
+use crate::http::common::{ask, error, get};
 
 const OWN: &str = "10.0.0.1:7280";
 const STORED: &str = "10.0.0.2:7280";
@@ -117,6 +117,19 @@ async fn a_first_node_reports_its_stored_peers_for_as_long_as_they_are_missing()
     node.set_seeds([OWN]).expect("it runs");
     mark_stored_peers(&node, &[], &[]);
     assert_eq!(condition(&app).await.problems, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_names_what_the_node_waits_for_and_how_to_end_that() {
+    for (configured, awaited, remedy) in [
+        (&[OWN][..], "the stored peer 10.0.0.2:7280 has not", "`chitchat forget`"),
+        (&[OWN, STORED], "the seed 10.0.0.2:7280 has not", "remove it from `seeds`"),
+    ] {
+        let app = router(restart(&silent_network(), configured).await);
+
+        let (_, error) = error(&app, "GET", "/v1/nodes").await;
+        assert!(error.contains(awaited) && error.contains(remedy), "{error}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
