@@ -43,6 +43,7 @@ pub mod __internal {
     pub use crate::access::protect;
     pub use crate::duration::{format_duration, parse_duration};
     pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_KEY_LEN, MAX_VALUE_LEN};
+    pub use crate::routes::values::follower::{Follower, Update};
 
     /// Lets `apply` write configured keys to the node, in place of what clients have stored. Blocks
     /// until the store has tried to remove that.

@@ -14,7 +14,7 @@ mod prometheus;
 mod query;
 mod transfers;
 mod trust;
-mod values;
+pub(crate) mod values;
 mod view;
 mod watch;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chitchat_admin::__internal::{Follower, Update};
 use chitchat_admin::api::Values;
 use clap::Args;
 use tokio::sync::watch::{Receiver, Sender, channel};
@@ -93,10 +94,8 @@ async fn follow(
     let mut lines = client.stream(path).await?;
     note_hidden_keys(client);
 
-    let mut previous: Option<Values> = None;
+    let mut follower = Follower::default();
     loop {
-        // A stream that begins in isolation lacks the entries that the previous one had.
-        let mut skips_stale = previous.is_some();
         let read = async {
             loop {
                 let line = match lines.next().await {
@@ -105,15 +104,11 @@ async fn follow(
                     Ok(line) => line,
                     Err(gone) => return Ok::<_, Failure>(gone),
                 };
-                let mut list: Values =
-                    serde_json::from_str(&line).map_err(|_| args.target.foreign())?;
+                let list = serde_json::from_str(&line).map_err(|_| args.target.foreign())?;
 
-                skips_stale &= list.stale;
-                if let Some(previous) = previous.as_ref().filter(|_| skips_stale) {
-                    list.values.clone_from(&previous.values);
-                }
-                if previous.as_ref() != Some(&list) {
-                    changed(previous.insert(list))?;
+                match follower.receive(list) {
+                    Update::Changed(list) => changed(list)?,
+                    Update::Unchanged => {}
                 }
             }
         };
@@ -122,6 +117,7 @@ async fn follow(
             never = explain_wait(client, "waiting to catch up") => never,
         };
         lines = reconnect(client, path, &gone).await;
+        follower.reconnected();
     }
 }
 

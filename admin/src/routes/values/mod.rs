@@ -3,6 +3,7 @@
 //! Each stream has a task that keeps its list up to date, however slowly the client reads. A single
 //! read has no kept entries.
 
+pub(crate) mod follower;
 mod isolation;
 mod selection;
 mod tracker;
