@@ -35,7 +35,7 @@ pub(crate) struct ValuesArgs {
     watch: bool,
     /// Run this command, without a shell, for the current list and whenever it changes. It receives
     /// the whole list as a line of JSON on standard input. All remaining arguments go to the
-    /// command, so put --exec last.
+    /// command, so put --exec last. A first list that is stale and empty is skipped.
     ///
     /// Only one instance runs at a time, including its child processes. If a run fails or times
     /// out, it is repeated after a pause that doubles from 1s to at most 30s, or sooner if the list
@@ -94,7 +94,7 @@ async fn follow(
     let mut lines = client.stream(path).await?;
     note_hidden_keys(client);
 
-    let mut follower = Follower::default();
+    let mut follower = Follower::new(!args.exec.is_empty());
     loop {
         let read = async {
             loop {
@@ -109,6 +109,11 @@ async fn follow(
                 match follower.receive(list) {
                     Update::Changed(list) => changed(list)?,
                     Update::Unchanged => {}
+                    Update::Skipped => output::notice(
+                        &"not running the command for an empty list, because this node is cut off \
+                          from its cluster; if its peers are gone for good, run `chitchat forget` \
+                          with each one that `chitchat doctor` names",
+                    ),
                 }
             }
         };

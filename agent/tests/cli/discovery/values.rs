@@ -66,6 +66,21 @@ fn a_new_connection_neither_repeats_the_list_nor_replaces_it_with_a_stale_one() 
 }
 
 #[test]
+fn a_first_list_that_is_stale_and_empty_is_printed_but_not_handled() {
+    const CUT_OFF: &str = r#"{"stale":true,"values":[]}"#;
+    const EMPTY: &str = r#"{"stale":false,"values":[]}"#;
+    let start = |args: &[&str]| {
+        let url = slow_server(&[&[HEAD, CUT_OFF], &[HEAD, CUT_OFF, EMPTY]]);
+        Running::start(chitchat(["values", "--url", &url]).args(args))
+    };
+    let (mut printer, mut handler) = (start(&["--watch", "--json"]), start(&["--exec", "cat"]));
+
+    assert_eq!(next(&mut printer), "stale");
+    assert!(handler.log_line("not running the command").contains("chitchat forget"));
+    assert_eq!(next(&mut handler), "");
+}
+
+#[test]
 fn a_failed_run_is_repeated_even_if_the_list_has_not_changed() {
     let agent = Agent::start("a", &["--key=web=1"]);
     let mut reader = values(&agent, &["--exec-timeout=10ms", "--exec", "sleep", "60"]);

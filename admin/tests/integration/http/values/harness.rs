@@ -2,16 +2,18 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::http::Request;
+use chitchat::__internal::mark_stored_peers;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::api::Values;
 use chitchat_admin::{Access, router_with};
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt as _;
@@ -43,7 +45,7 @@ impl Cluster {
         let servers = readers..readers + servers;
         let mut cluster = Cluster { network, nodes: Vec::new(), servers: servers.clone() };
         for index in 0..servers.end {
-            let node = cluster.spawn(index, seed).await;
+            let node = cluster.spawn(index, seed, &[addr(0), addr(servers.end - 1)]).await;
             if servers.contains(&index) {
                 tokio::spawn(serve(node.clone(), ttl));
             }
@@ -55,16 +57,26 @@ impl Cluster {
         cluster
     }
 
-    pub(super) async fn spawn(&self, index: usize, seed: u64) -> ChitchatHandle {
+    async fn spawn(&self, index: usize, seed: u64, seeds: &[SocketAddr]) -> ChitchatHandle {
         let config = ChitchatConfig::builder("test", index.to_string())
             .listen([addr(index)])
-            .seeds([addr(0), addr(self.servers.end - 1)])
+            .seeds(seeds)
             .gossip_interval(T)
             .tokio_clock()
             .random_seed(seed * 100 + index as u64)
             .build();
         let config = config.expect("the configuration is valid");
         chitchat::spawn(config, self.network.transport()).await.expect("the node starts")
+    }
+
+    /// Starts node 0 again after it has stopped, like an agent that has stored all other nodes.
+    pub(super) async fn restart_first(&mut self, seed: u64, configured: &[SocketAddr]) {
+        let stored = Vec::from_iter((1..self.nodes.len()).map(addr));
+        let node = self.spawn(0, seed, &[configured, &stored].concat()).await;
+
+        let texts = |addrs: &[SocketAddr]| Vec::from_iter(addrs.iter().map(ToString::to_string));
+        mark_stored_peers(&node, &texts(&stored), &texts(configured));
+        self.nodes[0] = node;
     }
 
     pub(super) fn app(&self, index: usize) -> Router {
@@ -104,25 +116,31 @@ pub(super) fn summary(list: &Values) -> String {
     Vec::from_iter(nodes.chain(list.stale.then_some("stale"))).join(" ")
 }
 
+/// The lists of a stream, until it ends.
+pub(super) async fn stream(app: Router, query: &str) -> impl Stream<Item = Values> + use<> {
+    let request = Request::get(format!("/v1/values?watch=true{query}")).body(Body::empty());
+    let response = app.oneshot(request.expect("a request")).await.expect("a response");
+    assert_eq!(response.headers()["content-type"], "application/x-ndjson");
+
+    // Each of these small lists arrives in one part.
+    response.into_body().into_data_stream().filter_map(async |line| {
+        let line = line.ok().filter(|line| line != "\n")?;
+        Some(serde_json::from_slice(&line).expect("a list"))
+    })
+}
+
 /// A client of a stream.
 pub(super) struct Reader(watch::Receiver<Vec<(Instant, Values)>>);
 
 impl Reader {
     /// Waits for the first list.
     pub(super) async fn open(app: &Router, query: &str) -> Reader {
-        let request = Request::get(format!("/v1/values?watch=true{query}")).body(Body::empty());
-        let response = app.clone().oneshot(request.expect("a request")).await.expect("a response");
-        assert_eq!(response.headers()["content-type"], "application/x-ndjson");
-
+        let received = stream(app.clone(), query).await;
         let (sender, mut lists) = watch::channel(Vec::new());
-        let mut body = response.into_body().into_data_stream();
         tokio::spawn(async move {
-            // Each of these small lists arrives in one part.
-            while let Some(Ok(line)) = body.next().await {
-                if line != "\n" {
-                    let list = serde_json::from_slice(&line).expect("a list");
-                    sender.send_modify(|lists| lists.push((Instant::now(), list)));
-                }
+            let mut received = pin!(received);
+            while let Some(list) = received.next().await {
+                sender.send_modify(|lists| lists.push((Instant::now(), list)));
             }
         });
         timeout(LIMIT, lists.changed()).await.expect("a first list").expect("a stream");

@@ -1,14 +1,19 @@
-//! Partitions at random moments. Each failure names its seed.
+//! Partitions and restarts at random moments. Each failure names its seed.
 
 #![allow(clippy::print_stdout, reason = "the output of a failed test names its seed")]
 
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
+use axum::Router;
+use chitchat_admin::__internal::{Follower, Update};
 use chitchat_test_support::size::seeds_to_run;
+use futures_util::StreamExt as _;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::harness::{Cluster, T};
+use super::harness::{Cluster, T, addr, stream, summary};
 
 /// Numbers that depend only on the seed.
 struct Dice(u64);
@@ -22,6 +27,13 @@ impl Dice {
     /// A time within a range of gossip intervals.
     fn intervals(&mut self, range: Range<usize>) -> Duration {
         T * u32::try_from(self.pick(range.start * 100..range.end * 100)).expect("small") / 100
+    }
+
+    /// A time that ends about when keys expire, nodes are marked dead, or a node that has restarted
+    /// stops waiting for its stored peers.
+    fn pause(&mut self) -> Duration {
+        let range = [0..8, 0..24, 115..160][self.pick(0..3)].clone();
+        self.intervals(range)
     }
 
     /// Mostly the shortest time to live that is supported, or one close to it.
@@ -75,6 +87,68 @@ fn no_list_lacks_a_running_server_and_each_is_right_soon_after_the_network_heals
             assert!(history.iter().all(|list| list.contains(&survivors)), "{history:?}");
             assert_eq!(history.last(), Some(&survivors), "{history:?}");
         }
+    });
+}
+
+/// Records the lists that `chitchat values --exec` would pass to its handler.
+async fn run_command(agent: watch::Receiver<Router>, handled: watch::Sender<Vec<String>>) {
+    let mut follower = Follower::new(true);
+    loop {
+        let app = agent.borrow().clone();
+        let mut lists = pin!(stream(app, "&prefix=service/").await);
+        while let Some(list) = lists.next().await {
+            if let Update::Changed(list) = follower.receive(list) {
+                handled.send_modify(|handled| handled.push(summary(list)));
+            }
+        }
+
+        sleep(Duration::from_secs(1)).await;
+        follower.reconnected();
+    }
+}
+
+#[test]
+fn no_handled_list_lacks_a_running_server_although_the_agent_restarts_in_isolation() {
+    for_each_seed(async |seed, mut dice| {
+        // A second reader is cut off with the first, and passes on what it has.
+        let readers = [1, 1, 2][dice.pick(0..3)];
+        let mut cluster = Cluster::start(seed, readers, dice.pick(2..6), dice.ttl()).await;
+        let [own, closed, server] = [0, 99, cluster.servers.start].map(addr);
+        let seeds = &[vec![], vec![own], vec![own, closed], vec![own, server]][dice.pick(0..4)];
+
+        let (agent, handled) = (watch::Sender::new(cluster.app(0)), watch::Sender::default());
+        let start_command = || tokio::spawn(run_command(agent.subscribe(), handled.clone()));
+        let mut command = start_command();
+        sleep(dice.intervals(1..12)).await;
+
+        cluster.cut_off(0..readers);
+        for restart in 1..=dice.pick(1..4) as u64 {
+            sleep(dice.pause()).await;
+            let restarts_command = dice.pick(0..2) == 0;
+            if restarts_command {
+                command.abort();
+            }
+            cluster.nodes[0].abort().await;
+
+            sleep(dice.intervals(0..4)).await;
+            cluster.restart_first(seed + restart * 1_000, seeds).await;
+            agent.send_modify(|app| *app = cluster.app(0));
+            if restarts_command {
+                command = start_command();
+            }
+        }
+
+        sleep(dice.pause()).await;
+        cluster.network.heal();
+        sleep(T * 40).await;
+
+        let (history, servers) = (handled.borrow().clone(), names(cluster.servers.clone()));
+        assert!(history.iter().all(|list| list.contains(&servers)), "{history:?}");
+        assert_eq!(history.last(), Some(&servers), "{history:?}");
+
+        cluster.nodes[cluster.servers.start].leave().await.expect("it leaves");
+        sleep(T * 6).await;
+        assert_eq!(handled.borrow().last(), Some(&names(readers + 1..cluster.servers.end)));
     });
 }
 
