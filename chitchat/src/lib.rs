@@ -259,7 +259,7 @@ pub mod auto {
 #[doc(hidden)]
 pub mod __internal {
     pub use chitchat_protocol::__internal::{
-        ListedWrite, StaleReplica, last_value, last_values, value_limit_warning,
+        ListedWrite, StaleReplica, has_departed, last_value, last_values, value_limit_warning,
     };
 
     pub use crate::driver::address_checks::address_warnings;

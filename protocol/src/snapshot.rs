@@ -12,10 +12,12 @@ use crate::log::{
     Bin, ForgetRequests, KEY_CERTIFICATE, RESERVED_PREFIX, SortedMap, VersionedValue, is_hidden,
 };
 
+mod departure;
 mod last_values;
 mod persistent_map;
 mod serde_form;
 
+pub use departure::has_departed;
 pub use last_values::{last_value, last_values};
 pub use persistent_map::PersistentMap;
 use serde_form::{UncheckedNode, UncheckedSnapshot, key_values, node_states};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use chitchat::{ClusterStateSnapshot, Error, Incarnation, NodeId, NodeState, NodeStatus};
 use tokio::time::Instant;
 
-use super::isolation::{Contact, MAX_RECOVERY, Outage};
+use super::isolation::{Contact, MAX_RECOVERY, Outage, Reader};
 use super::selection::{Entries, Selection};
 use crate::routes::view::View;
 
@@ -59,7 +59,7 @@ impl<'a> Tracker<'a> {
         }
 
         let candidates = tracker.candidates().map(|state| &state.id().node_id);
-        tracker.outage = Outage::reconstruct(&view.node, candidates)?;
+        tracker.outage = Outage::reconstruct(tracker.reader(), candidates)?;
         Ok(tracker)
     }
 
@@ -68,7 +68,7 @@ impl<'a> Tracker<'a> {
         for state in Vec::from_iter(self.candidates().cloned()) {
             let node_id = &state.id().node_id;
             let is_in_outage = self.outage.as_ref().is_some_and(|it| it.nodes.contains(node_id));
-            let is_heard = matches!(Contact::of(&self.view.node, node_id)?, Contact::Heard);
+            let is_heard = matches!(self.reader().contact(node_id)?, Contact::Heard);
 
             if is_in_outage || is_heard {
                 let entries = self.selection.last_known(&state);
@@ -134,11 +134,13 @@ impl<'a> Tracker<'a> {
         let was_stale = self.is_stale();
 
         // The outage is judged by the previous list, from which these nodes may be about to vanish.
-        let node = &self.view.node;
-        self.outage = match self.outage.take() {
-            None => Outage::detect(node, self.others())?,
-            Some(outage) if self.kept.is_empty() && outage.has_healed(node, self.others())? => None,
-            Some(outage) => outage.update(node, self.others())?,
+        let (outage, reader) = (self.outage.take(), self.reader());
+        self.outage = match outage {
+            None => Outage::detect(reader, self.others())?,
+            Some(outage) if self.kept.is_empty() && outage.has_healed(reader, self.others())? => {
+                None
+            }
+            Some(outage) => outage.update(reader, self.others())?,
         };
 
         // The end of an outage must release all its entries, or the next update would begin another.
@@ -187,11 +189,11 @@ impl<'a> Tracker<'a> {
 
     /// Whether a node's entries stay, although they have expired or it is dead.
     fn keeps(&self, state: &NodeState, kept_since: Instant) -> Result<bool, Error> {
-        let (node, node_id) = (&self.view.node, &state.id().node_id);
-        Ok(match Contact::of(node, node_id)? {
-            Contact::Stopped | Contact::Unknown => false,
+        let (reader, node_id) = (self.reader(), &state.id().node_id);
+        Ok(match reader.contact(node_id)? {
+            Contact::Gone => false,
             Contact::Silent(_) => {
-                self.outage.as_ref().is_some_and(|it| it.waits_for(node, node_id))
+                self.outage.as_ref().is_some_and(|it| it.waits_for(reader, node_id))
             }
             Contact::Heard if self.outage.is_some() => true,
             // Its renewal or deletion is on its way. After a short outage, heartbeats arrive first.
@@ -199,6 +201,11 @@ impl<'a> Tracker<'a> {
                 state.status() == NodeStatus::Alive && kept_since.elapsed() < MAX_RECOVERY
             }
         })
+    }
+
+    fn reader(&self) -> Reader<'_> {
+        let is_listed = self.nodes.contains_key(&self.snapshot.self_id().node_id);
+        Reader { node: &self.view.node, snapshot: &self.snapshot, is_listed }
     }
 
     /// The nodes in the list, except this one.

@@ -81,6 +81,55 @@ async fn servers_whose_ports_are_closed_are_not_silent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn servers_that_have_announced_their_stop_are_not_silent() {
+    let cluster = Cluster::start(1, 1, 2, None).await;
+    let reader = cluster.reader(0, "").await;
+    for server in cluster.servers.clone() {
+        cluster.nodes[server].shutdown().await.expect("it stops");
+    }
+
+    reader.until("").await;
+    assert_eq!(cluster.reader(0, "").await.history(), [""]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_closed_port_of_a_hub_does_not_release_the_servers_behind_it() {
+    for (ttl, silence) in [(None, T * 8), (Some(T * 6), T * 8), (Some(T * 6), Duration::ZERO)] {
+        let cluster = Cluster::start(1, 1, 3, ttl).await;
+        let reader = cluster.reader(0, "").await;
+        cluster.network.partition(&[addr(0)], &[addr(1), addr(2)]);
+        sleep(RECOVERY).await;
+
+        cluster.nodes[3].abort().await;
+        sleep(silence).await;
+        cluster.network.refuse_at(addr(3));
+        sleep(MINUTE).await;
+
+        let history = reader.history();
+        assert!(history.iter().all(|list| list.starts_with("1 2")), "{history:?}");
+        reader.until("1 2 stale").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listed_reader_keeps_silent_servers_only_while_it_hears_no_peer() {
+    let cluster = Cluster::start(1, 2, 2, None).await;
+    cluster.nodes[0].set("service/web", "here").expect("set");
+    let reader = cluster.reader(0, "").await;
+
+    cluster.cut_off(0..1);
+    sleep(MINUTE).await;
+    cluster.network.heal();
+    sleep(MINUTE).await;
+    assert_eq!(reader.history(), ["0 2 3", "0 2 3 stale", "0 2 3"]);
+
+    cluster.cut_off(0..2);
+    reader.until("0").await;
+    assert!(reader.lists()[3..].iter().all(|(_, list)| !list.stale), "{:?}", reader.history());
+    assert_eq!(cluster.reader(0, "").await.history(), ["0"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_that_was_deleted_meanwhile_is_released_with_its_log() {
     let (cluster, reader) = isolated(None, "").await;
     cluster.nodes[2].delete("service/web").expect("deleted");
