@@ -72,6 +72,7 @@ async fn ask(server: &mpsc::Sender<DuplexStream>, path: &str) -> Vec<DuplexStrea
 #[tokio::test(start_paused = true)]
 async fn clients_cost_bounded_memory() {
     no_route_copies_a_large_state().await;
+    a_renewal_does_not_copy_the_entries_of_a_large_list().await;
     two_hundred_clients_that_never_read_cost_bounded_memory_and_do_not_slow_gossip().await;
 }
 
@@ -95,6 +96,31 @@ async fn no_route_copies_a_large_state() {
         let growth = HEAP.peak_usage().saturating_sub(before);
         assert!(growth < STATE_LEN / 8, "{path}: the heap grew by {growth} bytes");
     }
+}
+
+async fn a_renewal_does_not_copy_the_entries_of_a_large_list() {
+    const KEYS: usize = 5_000;
+    let node = spawn(&MemoryNetwork::new(1), 0).await;
+    node.set_many((0..KEYS).map(|key| (format!("shard/{key:0200}"), "x"))).expect("they are set");
+    let renew = || {
+        for key in ["shard/held", "role"] {
+            node.set_with_ttl(key, "x", PROMPT * 6).expect("it is set");
+        }
+    };
+    renew();
+
+    let request = Request::get("/v1/values?prefix=shard/&where=role=x&watch=true");
+    let request = request.body(Body::empty()).expect("a request");
+    let response = router_with(node.clone(), Access::full()).oneshot(request).await;
+    let _stream = response.expect("it answers");
+    sleep(PROMPT).await;
+
+    let before = HEAP.current_usage();
+    HEAP.reset_peak_usage();
+    renew();
+    sleep(PROMPT).await;
+    let growth = HEAP.peak_usage().saturating_sub(before);
+    assert!(growth < KEYS * 20, "the heap grew by {growth} bytes");
 }
 
 async fn two_hundred_clients_that_never_read_cost_bounded_memory_and_do_not_slow_gossip() {

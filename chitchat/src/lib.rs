@@ -259,7 +259,8 @@ pub mod auto {
 #[doc(hidden)]
 pub mod __internal {
     pub use chitchat_protocol::__internal::{
-        ListedWrite, StaleReplica, has_departed, last_value, last_values, value_limit_warning,
+        ListedWrite, StaleReplica, changed_keys, has_departed, last_value, last_values,
+        value_limit_warning,
     };
 
     pub use crate::driver::address_checks::address_warnings;

@@ -18,7 +18,7 @@ mod persistent_map;
 mod serde_form;
 
 pub use departure::has_departed;
-pub use last_values::{last_value, last_values};
+pub use last_values::{changed_keys, last_value, last_values};
 pub use persistent_map::PersistentMap;
 use serde_form::{UncheckedNode, UncheckedSnapshot, key_values, node_states};
 

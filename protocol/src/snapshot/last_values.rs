@@ -21,3 +21,17 @@ pub fn last_values<'a>(
         .filter(move |(key, _)| !NodeState::is_reserved(key) && !is_hidden(key, prefix))
         .filter_map(|(key, entry)| Some((key, entry.stored()?)))
 }
+
+/// Returns the keys with `prefix` whose [last value](last_value) or expiry may differ between two
+/// states. The cost depends on the changes, because parts that both share are skipped.
+pub fn changed_keys<'a>(
+    before: &'a NodeState,
+    after: &'a NodeState,
+    prefix: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    let pairs = before.entries.unshared(&after.entries, prefix);
+    pairs
+        .map(|pair| pair.key.as_str())
+        .take_while(move |key| key.starts_with(prefix))
+        .filter(move |key| !is_hidden(key, prefix))
+}

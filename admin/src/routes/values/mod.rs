@@ -5,6 +5,7 @@
 
 pub(crate) mod follower;
 mod isolation;
+mod listed;
 mod selection;
 mod tracker;
 
@@ -18,6 +19,7 @@ use chitchat::Error;
 use futures_util::stream;
 use serde_json::json;
 use tokio::sync::watch::{Sender, channel};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::selection::Selection;
@@ -101,6 +103,9 @@ async fn follow(
         paid_until = paid_until.max(Instant::now()) + cost;
         if paid_until > Instant::now() + SNAPSHOT_BURST {
             sleep_until(paid_until - SNAPSHOT_BURST).await;
+        } else {
+            // If a large list takes long to update, the next snapshot is always ready.
+            yield_now().await;
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Which keys of which nodes belong in a list of values.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::iter::once;
 use std::sync::Arc;
 
-use chitchat::__internal::{last_value, last_values};
+use chitchat::__internal::{changed_keys, last_value, last_values};
 use chitchat::protocol::diff_prefix;
 use chitchat::{ClusterStateSnapshot, Event, NodeId, NodeState, NodeStatus};
 
@@ -13,8 +13,14 @@ use crate::error_response::ErrorResponse;
 use crate::routes::query::{NodeFilter, Parameters, take_prefix};
 use crate::routes::view::View;
 
-/// One node's values, by key.
-pub(super) type Entries = BTreeMap<Arc<str>, Arc<str>>;
+/// Whether a node's keys belong in the list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    Included,
+    /// They would if it were alive, and no key of a condition had expired.
+    Lost,
+    Excluded,
+}
 
 pub(super) struct Selection {
     pub(super) prefix: Arc<str>,
@@ -31,29 +37,34 @@ impl Selection {
         })
     }
 
-    /// A node's entries as this node sees them now.
-    pub(super) fn current(&self, state: &NodeState) -> Entries {
-        if state.status() != NodeStatus::Alive || !self.nodes.admits(state) {
-            return Entries::new();
+    pub(super) fn standing(&self, state: &NodeState) -> Standing {
+        if state.status() == NodeStatus::Alive && self.nodes.admits(state) {
+            Standing::Included
+        } else if self.nodes.admits_despite_expiry(state) {
+            Standing::Lost
+        } else {
+            Standing::Excluded
         }
-
-        let mut entries = self.last_known(state);
-        entries.retain(|key, _| state.get(key).is_some());
-        entries
     }
 
-    /// The entries that a node would have if it were alive, and none of its keys had expired.
-    pub(super) fn last_known(&self, state: &NodeState) -> Entries {
-        if !self.nodes.admits_despite_expiry(state) {
-            return Entries::new();
-        }
+    /// A node's selected keys with their values, including those that have expired.
+    pub(super) fn last_known<'a>(
+        &'a self,
+        state: &'a NodeState,
+    ) -> impl Iterator<Item = (&'a str, &'a Arc<str>)> {
+        let all = self.access.shows_all().then(|| last_values(state, &self.prefix));
+        let named = self.access.named_keys(&self.prefix);
+        let named = named.filter_map(|key| Some((key, last_value(state, key)?)));
+        all.into_iter().flatten().chain(named)
+    }
 
-        let shared = |(key, value): (&str, &Arc<str>)| (key.into(), Arc::clone(value));
-        if self.access.shows_all() {
-            return last_values(state, &self.prefix).map(shared).collect();
-        }
-        let keys = self.access.named_keys(&self.prefix);
-        keys.filter_map(|key| Some((key, last_value(state, key)?))).map(shared).collect()
+    /// The selected keys that may differ between two states of a node.
+    pub(super) fn changed_keys<'a>(
+        &'a self,
+        before: &'a NodeState,
+        after: &'a NodeState,
+    ) -> impl Iterator<Item = &'a str> {
+        changed_keys(before, after, &self.prefix).filter(|key| self.access.shows(key))
     }
 
     /// The nodes whose current entries may differ between two snapshots.

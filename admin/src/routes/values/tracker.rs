@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chitchat::{ClusterStateSnapshot, Error, Incarnation, NodeId, NodeState, NodeStatus};
+use chitchat::{ClusterStateSnapshot, Error, NodeId, NodeState, NodeStatus};
 use tokio::time::Instant;
 
 use super::isolation::{Contact, MAX_RECOVERY, Outage, Reader};
-use super::selection::{Entries, Selection};
+use super::listed::Listed;
+use super::selection::{Selection, Standing};
 use crate::routes::view::View;
 
 #[derive(Default)]
@@ -18,12 +19,6 @@ pub(super) struct List {
     pub(super) is_stale: bool,
     /// The key, node and value of each entry, sorted.
     pub(super) entries: Vec<(Arc<str>, NodeId, Arc<str>)>,
-}
-
-/// A node that has entries in the list.
-struct Listed {
-    incarnation: Incarnation,
-    entries: Entries,
 }
 
 pub(super) struct Tracker<'a> {
@@ -55,7 +50,7 @@ impl<'a> Tracker<'a> {
             misses_stored_peers,
         };
         for state in snapshot.nodes() {
-            tracker.update_node(&state.id().node_id)?;
+            tracker.update_node(&state.id().node_id, None)?;
         }
 
         let candidates = tracker.candidates().map(|state| &state.id().node_id);
@@ -71,10 +66,8 @@ impl<'a> Tracker<'a> {
             let is_heard = matches!(self.reader().contact(node_id)?, Contact::Heard);
 
             if is_in_outage || is_heard {
-                let entries = self.selection.last_known(&state);
-                self.nodes
-                    .insert(node_id.clone(), Listed { incarnation: state.incarnation(), entries });
-                self.update_node(node_id)?;
+                self.nodes.insert(node_id.clone(), Listed::recalled(self.selection, &state));
+                self.update_node(node_id, None)?;
             }
         }
         Ok(())
@@ -85,7 +78,8 @@ impl<'a> Tracker<'a> {
         self.snapshot.nodes().filter(|state| {
             !self.snapshot.is_self(state.id())
                 && !self.misses_stored_peers
-                && !self.selection.last_known(state).is_empty()
+                && self.selection.standing(state) != Standing::Excluded
+                && self.selection.last_known(state).next().is_some()
         })
     }
 
@@ -109,9 +103,9 @@ impl<'a> Tracker<'a> {
         let has_written =
             |node_id: &&NodeId| version(&self.snapshot, node_id) != version(&snapshot, node_id);
         changed.extend(self.kept.keys().filter(has_written).cloned());
-        self.snapshot = snapshot;
+        let before = std::mem::replace(&mut self.snapshot, snapshot);
 
-        if changed.is_empty() { Ok(false) } else { self.update(&changed) }
+        if changed.is_empty() { Ok(false) } else { self.update(&changed, &before) }
     }
 
     /// Like [`advance`](Self::advance), but also applies what has changed with time alone.
@@ -125,12 +119,16 @@ impl<'a> Tracker<'a> {
 
         let mut changed = self.selection.changed_nodes(&self.snapshot, &snapshot);
         changed.extend(self.kept.keys().cloned());
-        self.snapshot = snapshot;
+        let before = std::mem::replace(&mut self.snapshot, snapshot);
 
-        self.update(&changed)
+        self.update(&changed, &before)
     }
 
-    fn update(&mut self, node_ids: &BTreeSet<NodeId>) -> Result<bool, Error> {
+    fn update(
+        &mut self,
+        node_ids: &BTreeSet<NodeId>,
+        before: &ClusterStateSnapshot,
+    ) -> Result<bool, Error> {
         let was_stale = self.is_stale();
 
         // The outage is judged by the previous list, from which these nodes may be about to vanish.
@@ -147,7 +145,7 @@ impl<'a> Tracker<'a> {
         let released = if self.outage.is_none() { self.kept.clone() } else { BTreeMap::new() };
         let mut has_changed = false;
         for node_id in node_ids.iter().chain(released.keys()) {
-            has_changed |= self.update_node(node_id)?;
+            has_changed |= self.update_node(node_id, before.node(node_id).map(Arc::as_ref))?;
         }
 
         if self.is_stale() != was_stale {
@@ -157,32 +155,25 @@ impl<'a> Tracker<'a> {
         Ok(has_changed)
     }
 
-    /// Returns whether the node's entries have changed.
-    fn update_node(&mut self, node_id: &NodeId) -> Result<bool, Error> {
-        let before = self.nodes.remove(node_id);
+    /// Returns whether the node's entries have changed. See [`Listed::update`] for `before`.
+    fn update_node(&mut self, node_id: &NodeId, before: Option<&NodeState>) -> Result<bool, Error> {
+        let listed = self.nodes.remove(node_id);
         let kept_since = self.kept.remove(node_id).unwrap_or_else(Instant::now);
         let is_shown = !self.misses_stored_peers || *node_id == self.snapshot.self_id().node_id;
         let Some(state) = self.snapshot.node(node_id).filter(|_| is_shown) else {
-            return Ok(before.is_some());
+            return Ok(listed.is_some());
         };
-        let incarnation = state.incarnation();
 
-        let mut entries = self.selection.current(state);
-        if let Some(before) = before.as_ref().filter(|before| before.incarnation == incarnation) {
-            let is_lost =
-                |key: &str| before.entries.contains_key(key) && !entries.contains_key(key);
-            let mut lost = self.selection.last_known(state);
-            lost.retain(|key, _| is_lost(key));
-
-            if !lost.is_empty() && self.keeps(state, kept_since)? {
-                entries.append(&mut lost);
-                self.kept.insert(node_id.clone(), kept_since);
-            }
+        let mut listed = listed.unwrap_or_else(|| Listed::empty(state));
+        let mut has_changed = listed.update(self.selection, before, state);
+        if listed.has_lost_entries() && self.keeps(state, kept_since)? {
+            self.kept.insert(node_id.clone(), kept_since);
+        } else {
+            has_changed |= listed.release_lost();
         }
 
-        let has_changed = entries != before.map(|before| before.entries).unwrap_or_default();
-        if !entries.is_empty() {
-            self.nodes.insert(node_id.clone(), Listed { incarnation, entries });
+        if !listed.entries.is_empty() {
+            self.nodes.insert(node_id.clone(), listed);
         }
         Ok(has_changed)
     }
