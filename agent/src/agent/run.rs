@@ -27,7 +27,7 @@ use crate::config::{Config, OnSigterm};
 use crate::exit::Failure;
 use crate::output::{self, Style};
 use crate::runtime::first_panic;
-use crate::state::{self, State};
+use crate::state::{self, PeerRemover, State};
 use crate::{demo, doctor, platform};
 
 /// Printed when the node has started.
@@ -133,7 +133,7 @@ pub(super) async fn run(
         args.flags.clone(),
     );
     let (reload, reload_requests) = reload_route::router(node.clone());
-    let mut served = listeners.serve(&config.admin, &admin, doctor.merge(reload), remover);
+    let mut served = listeners.serve(&config.admin, &admin, doctor.merge(reload), remover.clone());
     // The node runs even if standard output is closed.
     let _ = announce(&config, &node, http, args.json);
 
@@ -174,8 +174,7 @@ pub(super) async fn run(
         End::Closed(reason) => Err(Failure::failed(format!("the node has stopped: {reason}"))),
         End::Panicked(panic) => Err(Failure::failed(format!("{panic}; report this bug"))),
         End::DemoIsGone => Ok(()),
-        // Waits until peers have confirmed.
-        End::Left => running.stop(OnSigterm::Leave).await,
+        End::Left => running.finish_leave(remover).await,
         End::Signal => {
             let action = running.reloader.in_effect.borrow().on_sigterm;
             tokio::select! {
@@ -215,13 +214,7 @@ fn start_storing(
     let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
     let grace_period = config.node.protocol().dead_node_grace_period();
 
-    let follow = peers.follow(node.clone(), configured, grace_period);
-    tasks.spawn(async {
-        match follow.await {
-            Ok(()) | Err(chitchat::Error::Closed { .. }) => {}
-            Err(error) => tracing::error!(%error, "peers are no longer stored"),
-        }
-    });
+    tasks.spawn(peers.follow(node.clone(), configured, grace_period));
     Stored { store, seeds }
 }
 
@@ -362,6 +355,16 @@ impl Running {
                 }
             }
         }
+    }
+
+    /// Waits until peers have confirmed a client's leave, and then stops the node.
+    async fn finish_leave(&self, remover: Option<PeerRemover>) -> Result<(), Failure> {
+        let remove_peers = async {
+            if let Some(remover) = remover {
+                remover.remove_all_after_leave(&self.node).await;
+            }
+        };
+        tokio::join!(self.stop(OnSigterm::Leave), remove_peers).0
     }
 
     /// Stops the node, and meanwhile stores the keys that it would otherwise lose.

@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// The node tries for up to 15s to have peers confirm the leave and its last writes. The command
 /// exits with code 1 if none does, unless no other member remains. Either way, it waits up to 5s
-/// for the agent to stop, so that another one can start immediately.
+/// for the agent to stop, so that another one can start immediately. After a confirmed leave, the
+/// agent drops its stored peers, so it only rejoins through its configured seeds.
 #[derive(Args)]
 pub(crate) struct LeaveArgs {
     /// Print JSON.

@@ -4,9 +4,9 @@
 //! appears has left, or belongs to another part of a cluster that restarts in parts. So the oldest
 //! node of each part tries it for as long as a dead member, and the others soon drop it.
 //!
-//! Members that have left are not stored. A node that leaves keeps its peers as they are, so of two nodes
-//! that stop, the first still knows the second. A member that is no longer trusted stays stored as
-//! long as a dead one, because all may have got a new secret at once.
+//! Members that have left are not stored. A node that leaves on a signal keeps its peers as they
+//! are, so of two nodes that stop, the first still knows the second. A member that is no longer
+//! trusted stays stored as long as a dead one, because all may have got a new secret at once.
 //!
 //! Nobody has asked for a default directory, so its peers on loopback, which belong to an
 //! experiment, are not stored. The others are dropped if the node starts with entirely different seeds.
@@ -23,7 +23,7 @@ use chitchat::{
     NoticeStream, OperatorNotice,
 };
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::row::{Kind, Row};
 use super::store::Store;
@@ -37,21 +37,41 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// For this many gossip intervals after it has rejoined, every node still tries its missing peers. Its
 /// seed may have restarted, and know none of them.
 const SEARCH_INTERVALS: u32 = 20;
+/// How long the disk may delay the stop after a leave.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
 
 /// The id or an address of a peer, and where to report whether it was stored.
 type Removal = (String, oneshot::Sender<bool>);
 
-/// Lets an operator remove stored peers that are no members.
+/// Lets an operator remove stored peers.
 #[derive(Clone)]
-pub(crate) struct PeerRemover(mpsc::Sender<Removal>);
+pub(crate) struct PeerRemover {
+    removals: mpsc::Sender<Removal>,
+    /// Where to report whether all peers were removed.
+    leaves: mpsc::Sender<oneshot::Sender<bool>>,
+}
 
 impl PeerRemover {
-    /// False if no such peer has this id or address.
+    /// Removes a peer that is no member. False if none has this id or address.
     pub(crate) async fn remove(&self, peer: String) -> bool {
         let (answer, was_stored) = oneshot::channel();
-        self.0.send((peer, answer)).await.is_ok() && was_stored.await.unwrap_or(false)
+        self.removals.send((peer, answer)).await.is_ok() && was_stored.await.unwrap_or(false)
+    }
+
+    /// Removes all peers once one has confirmed the node's leave, which the next start would undo.
+    pub(crate) async fn remove_all_after_leave(&self, node: &ChitchatHandle) {
+        if !node.leave().await.is_ok_and(|outcome| outcome.confirmed > 0) {
+            return;
+        }
+
+        let (answer, are_removed) = oneshot::channel();
+        let remove =
+            async { self.leaves.send(answer).await.is_ok() && are_removed.await == Ok(true) };
+        if timeout(LEAVE_TIMEOUT, remove).await != Ok(true) {
+            tracing::warn!("cannot remove the stored peers: the next start may rejoin them");
+        }
     }
 }
 
@@ -65,6 +85,7 @@ pub(crate) struct StoredPeers {
     is_failing: bool,
     remover: PeerRemover,
     removals: mpsc::Receiver<Removal>,
+    leaves: mpsc::Receiver<oneshot::Sender<bool>>,
 }
 
 impl StoredPeers {
@@ -75,15 +96,17 @@ impl StoredPeers {
         let written: Peers =
             rows.iter().filter(|row| row.kind == Kind::Peer).filter_map(parse).collect();
 
-        let (remover, removals) = mpsc::channel(1);
+        let (removal_sender, removals) = mpsc::channel(1);
+        let (leave_sender, leaves) = mpsc::channel(1);
         StoredPeers {
             store,
             missing: written.clone(),
             untrusted: Peers::new(),
             written,
             is_failing: false,
-            remover: PeerRemover(remover),
+            remover: PeerRemover { removals: removal_sender, leaves: leave_sender },
             removals,
+            leaves,
         }
     }
 
@@ -109,9 +132,31 @@ impl StoredPeers {
         usable.map(ToString::to_string).collect()
     }
 
-    /// Keeps the store and the node's seeds up to date, until the node ends.
+    /// Keeps the store and the node's seeds up to date, until the agent stops.
     pub(crate) async fn follow(
         mut self,
+        node: ChitchatHandle,
+        configured: watch::Receiver<Vec<String>>,
+        grace_period: Duration,
+    ) {
+        match self.follow_members(node, configured, grace_period).await {
+            Ok(()) | Err(Error::Closed { .. }) => {}
+            Err(error) => tracing::error!(%error, "peers are no longer stored"),
+        }
+
+        self.removals.close();
+        while self.removals.try_recv().is_ok() {}
+
+        if let Some(answer) = self.leaves.recv().await {
+            self.write(Peers::new()).await;
+            // The agent may have given up.
+            let _ = answer.send(self.written.is_empty());
+        }
+    }
+
+    /// Returns once the node has left.
+    async fn follow_members(
+        &mut self,
         node: ChitchatHandle,
         mut configured: watch::Receiver<Vec<String>>,
         grace_period: Duration,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::agent::{Agent, detecting};
 use crate::process::{Ended, chitchat, run};
+use crate::storage::state::{has_peer, start};
 
 /// Runs the command against a server that reports this outcome.
 fn leave(outcome: &Value, flags: &[&str]) -> Ended {
@@ -46,6 +47,31 @@ fn an_unconfirmed_leave_fails_but_the_agent_exits_with_success() {
 
     assert!(error.contains("no peer confirmed"), "{error}");
     assert_eq!(agent.process.wait(), Some(0));
+}
+
+#[test]
+fn only_a_confirmed_leave_by_command_drops_the_stored_peers() {
+    for (is_command, is_confirmed) in [(true, true), (true, false), (false, true)] {
+        let state = crate::short_folder();
+        let mut agent = start(state.path(), &[&detecting()]);
+        let peer = Agent::start("peer", &["--seeds", agent.addr()]);
+        block_until("the peer is stored", || has_peer(state.path(), peer.addr()) == Some(true));
+
+        if !is_confirmed {
+            peer.process.signal("STOP");
+        }
+        if is_command {
+            assert_eq!(agent.run(&["leave"]).code == Some(0), is_confirmed);
+        } else {
+            agent.process.signal("TERM");
+        }
+        assert_eq!(agent.process.wait(), Some(0));
+
+        // Otherwise, the next agent would rejoin, and no longer list the peer as a seed.
+        peer.process.signal("STOP");
+        let is_stored = start(state.path(), &[]).get("/v1/seeds").contains(peer.addr());
+        assert_eq!(is_stored, !(is_command && is_confirmed), "{is_command} {is_confirmed}");
+    }
 }
 
 /// Returns a paused peer, and an agent whose leave after this signal is waiting for it.
