@@ -212,9 +212,7 @@ fn start_storing(
 
     let config = in_effect.borrow();
     let (seeds, configured) = watch::channel(config.node.seeds().to_vec());
-    let grace_period = config.node.protocol().dead_node_grace_period();
-
-    tasks.spawn(peers.follow(node.clone(), configured, grace_period));
+    tasks.spawn(peers.follow(node.clone(), configured));
     Stored { store, seeds }
 }
 

@@ -80,10 +80,7 @@ impl State {
         let found = Found { directory, is_declined, rows: &rows, clean };
         let store = Arc::new(Store::new(location, owner, config.keys.clone(), found));
         check::read_through(&store);
-        let mut peers = StoredPeers::new(Arc::clone(&store), &rows);
-        if has_moved {
-            peers.stop_seeking();
-        }
+        let peers = StoredPeers::new(Arc::clone(&store), &rows, config, has_moved);
         Ok(Some(State { peers, store, rows }))
     }
 

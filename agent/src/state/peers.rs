@@ -1,19 +1,15 @@
 //! Recent peers, which are additional seeds after a restart.
 //!
-//! A stored peer stays a seed until this node has joined and knows it as a member. One that never
-//! appears has left, or belongs to another part of a cluster that restarts in parts. So the oldest
-//! node of each part tries it for as long as a dead member, and the others soon drop it.
-//!
-//! Members that have left are not stored. A node that leaves on a signal keeps its peers as they
-//! are, so of two nodes that stop, the first still knows the second. A member that is no longer
-//! trusted stays stored as long as a dead one, because all may have got a new secret at once.
+//! They are the members that have not left, and some that are [`absent`]. A node that leaves
+//! on a signal keeps its peers as they are, so of two nodes that stop, the first still knows the
+//! second.
 //!
 //! Nobody has asked for a default directory, so its peers on loopback, which belong to an
 //! experiment, are not stored. The others are dropped if the node starts with entirely different seeds.
 
-use std::collections::BTreeMap;
+mod absent;
+
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,24 +19,21 @@ use chitchat::{
     NoticeStream, OperatorNotice,
 };
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::absent::{Absent, Event, Peers, Timing};
 use super::row::{Kind, Row};
 use super::store::Store;
 use super::upkeep::on_disk;
+use crate::config::Config;
 
 const MAX_PEERS: usize = 32;
 /// Least time between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time until a write that failed is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// For this many gossip intervals after it has rejoined, every node still tries its missing peers. Its
-/// seed may have restarted, and know none of them.
-const SEARCH_INTERVALS: u32 = 20;
 /// How long the disk may delay the stop after a leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
-
-type Peers = BTreeMap<NodeId, Vec<SocketAddr>>;
 
 /// The id or an address of a peer, and where to report whether it was stored.
 type Removal = (String, oneshot::Sender<bool>);
@@ -78,10 +71,7 @@ impl PeerRemover {
 pub(crate) struct StoredPeers {
     store: Arc<Store>,
     written: Peers,
-    /// Peers of the last run that are still sought.
-    missing: Peers,
-    /// Members of this run that were removed as untrusted. The node tries their addresses itself.
-    untrusted: Peers,
+    absent: Absent,
     is_failing: bool,
     remover: PeerRemover,
     removals: mpsc::Receiver<Removal>,
@@ -89,30 +79,36 @@ pub(crate) struct StoredPeers {
 }
 
 impl StoredPeers {
-    pub(super) fn new(store: Arc<Store>, rows: &[Row]) -> StoredPeers {
+    /// If the node `has_moved` to another cluster, its peers are removed from the store once it runs.
+    pub(super) fn new(
+        store: Arc<Store>,
+        rows: &[Row],
+        config: &Config,
+        has_moved: bool,
+    ) -> StoredPeers {
         let parse = |row: &Row| {
             Some((row.key.as_str().into(), serde_json::from_str(row.value.as_ref()?).ok()?))
         };
         let written: Peers =
             rows.iter().filter(|row| row.kind == Kind::Peer).filter_map(parse).collect();
+        let missing = if has_moved { Peers::new() } else { written.clone() };
+        let protocol = config.node.protocol();
+        let timing = Timing {
+            gossip_interval: protocol.gossip_interval,
+            grace_period: protocol.dead_node_grace_period(),
+        };
 
         let (removal_sender, removals) = mpsc::channel(1);
         let (leave_sender, leaves) = mpsc::channel(1);
         StoredPeers {
             store,
-            missing: written.clone(),
-            untrusted: Peers::new(),
+            absent: Absent::new(missing, timing),
             written,
             is_failing: false,
             remover: PeerRemover { removals: removal_sender, leaves: leave_sender },
             removals,
             leaves,
         }
-    }
-
-    /// Gives up the peers of the last run. They are removed from the store once the node runs.
-    pub(super) fn stop_seeking(&mut self) {
-        self.missing.clear();
     }
 
     pub(crate) fn remover(&self) -> PeerRemover {
@@ -126,7 +122,8 @@ impl StoredPeers {
     }
 
     pub(crate) fn missing_addrs(&self) -> Vec<String> {
-        let addrs = self.missing.values().flat_map(|addrs| crate::families::private_or_all(addrs));
+        let addrs =
+            self.absent.missing().values().flat_map(|addrs| crate::families::private_or_all(addrs));
         // Members choose their addresses, and one bad seed would keep the node from starting.
         let usable = addrs.filter(|addr| addr.port() != 0 && !addr.ip().is_unspecified());
         usable.map(ToString::to_string).collect()
@@ -137,9 +134,8 @@ impl StoredPeers {
         mut self,
         node: ChitchatHandle,
         configured: watch::Receiver<Vec<String>>,
-        grace_period: Duration,
     ) {
-        match self.follow_members(node, configured, grace_period).await {
+        match self.follow_members(&node, configured).await {
             Ok(()) | Err(Error::Closed { .. }) => {}
             Err(error) => tracing::error!(%error, "peers are no longer stored"),
         }
@@ -157,20 +153,11 @@ impl StoredPeers {
     /// Returns once the node has left.
     async fn follow_members(
         &mut self,
-        node: ChitchatHandle,
+        node: &ChitchatHandle,
         mut configured: watch::Receiver<Vec<String>>,
-        grace_period: Duration,
     ) -> Result<(), Error> {
+        let start = Instant::now();
         let mut members = node.live_nodes_watcher();
-        let mut expiry = pin!(sleep(grace_period));
-        let mut untrusted_expiry = pin!(sleep(grace_period));
-        let mut has_joined = false;
-        let mut search = pin!(async {
-            // An error ends the loop below.
-            let _ = rejoined(&node).await;
-            sleep(node.gossip_interval() * SEARCH_INTERVALS).await;
-        });
-        let mut has_searched = false;
         let mut notices = node.notices();
 
         loop {
@@ -179,75 +166,68 @@ impl StoredPeers {
                 return Ok(());
             }
 
-            if has_searched && !is_oldest(&snapshot) {
-                self.missing.clear();
-            }
-            if has_joined {
-                self.missing.retain(|node_id, _| snapshot.node(node_id).is_none());
-            }
-
+            self.absent.apply(Event::TimePassed, start.elapsed());
+            self.observe_members(&snapshot, start.elapsed());
             // This takes the node's lock, which ensures that the notices for the snapshot have been
             // published before they are read below.
-            self.pass_seeds(&node, &configured.borrow_and_update())?;
-            self.untrusted.retain(|node_id, _| snapshot.node(node_id).is_none());
-            let has_new_untrusted = self.keep_untrusted(&mut notices);
-            if has_new_untrusted {
-                untrusted_expiry.set(sleep(grace_period));
-            }
+            self.pass_seeds(node, &configured.borrow_and_update())?;
+            self.observe_notices(&mut notices, start.elapsed());
 
-            let peers = self.choose(&node, &snapshot);
+            let peers = self.choose(node, &snapshot);
             drop(snapshot);
             self.write(peers).await;
 
             tokio::select! {
                 changed = members.changed() => drop(changed?),
                 Ok(()) = configured.changed() => {}
-                Ok(()) = rejoined(&node), if !has_joined => has_joined = true,
-                () = &mut search, if !has_searched => has_searched = true,
-                () = &mut expiry, if !self.missing.is_empty() => self.missing.clear(),
-                () = &mut untrusted_expiry, if !self.untrusted.is_empty() => self.untrusted.clear(),
-                () = sleep(RETRY_INTERVAL), if self.is_failing => {}
+                () = sleep(self.idle_time(start.elapsed())) => {}
+                Ok(()) = rejoined(node), if self.absent.is_joining() => {
+                    self.absent.apply(Event::Rejoined, start.elapsed());
+                }
                 Some((peer, answer)) = self.removals.recv() => {
-                    let was_stored = self.remove(&peer);
-                    self.pass_seeds(&node, &configured.borrow())?;
-                    self.write(self.choose(&node, &node.snapshot())).await;
+                    let count = self.absent.all().count();
+                    self.absent.apply(Event::Forgotten(peer), start.elapsed());
+                    self.pass_seeds(node, &configured.borrow())?;
+                    self.write(self.choose(node, &node.snapshot())).await;
                     // The client may have given up.
-                    let _ = answer.send(was_stored);
+                    let _ = answer.send(self.absent.all().count() < count);
                 }
             }
         }
     }
 
-    fn remove(&mut self, peer: &str) -> bool {
-        let addr = peer.parse().ok();
-        let is_other = |node_id: &NodeId, addrs: &mut Vec<SocketAddr>| {
-            node_id.as_str() != peer && !addr.is_some_and(|addr| addrs.contains(&addr))
-        };
+    /// The time until a peer expires, or a write that failed is repeated.
+    fn idle_time(&self, now: Duration) -> Duration {
+        let idle_time = self.absent.deadline().map_or(Duration::MAX, |it| it.saturating_sub(now));
+        if self.is_failing { idle_time.min(RETRY_INTERVAL) } else { idle_time }
+    }
 
-        let count = self.missing.len() + self.untrusted.len();
-        self.missing.retain(is_other);
-        self.untrusted.retain(is_other);
-        self.missing.len() + self.untrusted.len() < count
+    fn observe_members(&mut self, snapshot: &ClusterStateSnapshot, now: Duration) {
+        let absent = self.absent.all().map(|(node_id, _)| node_id);
+        let appeared = absent.filter(|node_id| snapshot.node(node_id).is_some());
+        for node_id in Vec::from_iter(appeared.cloned()) {
+            self.absent.apply(Event::Appeared(node_id), now);
+        }
+
+        if !is_oldest(snapshot) {
+            self.absent.apply(Event::FoundOlderMember, now);
+        }
+    }
+
+    fn observe_notices(&mut self, notices: &mut NoticeStream, now: Duration) {
+        while let Some(notice) = notices.try_next() {
+            if let Ok(OperatorNotice::Node(Notice::NoLongerTrusted { node_id, .. })) = notice
+                && let Some(addrs) = self.written.get(&node_id)
+            {
+                self.absent.apply(Event::Untrusted(node_id, addrs.clone()), now);
+            }
+        }
     }
 
     fn pass_seeds(&self, node: &ChitchatHandle, configured: &[String]) -> Result<(), Error> {
         node.set_seeds(self.seeds(configured))?;
         mark_stored_peers(node, &self.missing_addrs(), configured);
         Ok(())
-    }
-
-    /// True if stored peers have become untrusted.
-    fn keep_untrusted(&mut self, notices: &mut NoticeStream) -> bool {
-        let mut has_new = false;
-        while let Some(notice) = notices.try_next() {
-            if let Ok(OperatorNotice::Node(Notice::NoLongerTrusted { node_id, .. })) = notice
-                && let Some(addrs) = self.written.get(&node_id)
-            {
-                self.untrusted.insert(node_id, addrs.clone());
-                has_new = true;
-            }
-        }
-        has_new
     }
 
     /// Live members first. Each node ranks them differently, so that all are stored by some.
@@ -262,9 +242,9 @@ impl StoredPeers {
         let known = ranked
             .iter()
             .map(|state| (state.id().node_id.clone(), state.advertise_addrs().to_vec()));
-        let missing = self.missing.clone().into_iter().chain(self.untrusted.clone());
-        let missing = missing.filter(|(node_id, _)| snapshot.node(node_id).is_none());
-        known.chain(missing).take(MAX_PEERS).collect()
+        let absent = self.absent.all().filter(|(node_id, _)| snapshot.node(node_id).is_none());
+        let absent = absent.map(|(node_id, addrs)| (node_id.clone(), addrs.clone()));
+        known.chain(absent).take(MAX_PEERS).collect()
     }
 
     fn has_lasting_addr(&self, peer: &NodeState) -> bool {
