@@ -141,7 +141,8 @@ impl StreamListener {
 ///
 /// A reader gets either everything that the peer wrote and then the end, or an error. Dropping a
 /// stream ends it too, and its last bytes are delivered in the background for up to two minutes.
-/// However, if it is dropped in a panic or in the middle of a write, the peer gets an error.
+/// However, if it is dropped in a panic or in the middle of a write, the peer gets an error. As
+/// with a socket, a successful write does not prove delivery; only the peer's reply does.
 ///
 /// # Errors
 ///

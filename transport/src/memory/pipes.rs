@@ -201,11 +201,10 @@ impl AsyncWrite for PipeEnd {
             match written {
                 Some(Ok(len)) => return Poll::Ready(Ok(len)),
                 Some(Err(blocked)) => ready!(self.write_timer.poll(blocked, cx)),
-                // The other end is gone, which only shows once its end has arrived.
-                None => break,
+                None => return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             }
         }
-        Poll::Ready(Ok(buf.len()))
+        Poll::Ready(Ok(0))
     }
 
     fn poll_write_vectored(

@@ -173,15 +173,17 @@ impl Channel {
 
     /// Ends the stream, because the application has dropped it.
     pub(super) fn release(&mut self) {
-        let is_aborted = self.is_unfinished && !self.outgoing.has_ended;
-        if is_aborted {
-            return self.lose(Failure::stopped());
+        if self.cut.is_some() {
+            // It is closed, or already delivers what was written before the node stopped.
+            return;
         }
 
-        if self.cut.is_none() {
+        if self.is_unfinished && !self.outgoing.has_ended {
+            self.lose(Failure::stopped());
+        } else {
             self.outgoing.end();
+            self.linger();
         }
-        self.linger();
     }
 
     /// Runs a step of the sending direction. If it blocks, the keeper continues it.
@@ -210,13 +212,17 @@ impl Channel {
         self.keeper.clone_from(cx.waker());
         if self.linger_ticks.is_some() {
             self.discard_input(cx);
+        } else if self.writer.is_some() {
+            // A peer that has dropped the stream discards these writes, and only a read shows that.
+            self.read_ahead();
         }
 
         let io = match &mut self.io {
             Ok(io) => io,
             Err(failure) => {
                 // A peer that has sent its end, or that this end no longer reads, may close.
-                let is_expected = self.incoming.has_ended || self.linger_ticks.is_some();
+                let may_close = self.incoming.has_ended || self.linger_ticks.is_some();
+                let is_expected = may_close && failure.kind != ErrorKind::TimedOut;
                 let failure = self.cut.as_ref().or((!is_expected).then_some(failure));
                 return Poll::Ready(failure.and_then(|failure| failure.reason));
             }

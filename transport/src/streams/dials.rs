@@ -1,4 +1,4 @@
-//! Decides when a caller may dial, so that no number of callers can lock gossip out.
+//! Decides when a caller may dial, so that no number of retrying callers can lock gossip out.
 //!
 //! A peer counts each handshake against limits that gossip needs too, and a failed one for several
 //! seconds. So callers take turns, a peer that may fail gets one dial at a time, and a failure is
@@ -98,11 +98,10 @@ impl Dials {
         Ok(Turn { peer, service: Arc::clone(service), _permits: [of_peer, of_all], _trial: trial })
     }
 
-    /// Forgets how the dials to a peer have ended.
+    /// Starts afresh with a peer. New callers neither wait for its running dials, which may go to
+    /// an old address, nor get their failures.
     pub(super) fn forget(&self, node_id: &str) {
-        if let Some(peer) = lock(&self.state).peers.get(node_id) {
-            *lock(&peer.history) = History::default();
-        }
+        lock(&self.state).peers.remove(node_id);
     }
 
     /// Waits until a caller may get its error.

@@ -11,6 +11,7 @@ use super::channel::{LINGER_TICKS, TICK};
 use super::dials::{DIALS_PER_PEER, MAX_BACKOFF};
 use super::services::QUEUE_LEN;
 use super::*;
+use crate::{OpenOptions, Transport as _};
 
 const ADDR: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
 const DIAL_TIME: Duration = Duration::from_millis(10);
@@ -188,7 +189,51 @@ async fn a_dropped_stream_lingers_for_a_bounded_time() {
         sleep(TICK).await;
     }
     assert!(begun.elapsed() >= TICK * LINGER_TICKS);
-    assert_eq!(callee.stats(), StreamStats { opened: 1, ..StreamStats::default() });
+    assert_eq!((callee.stats().open, callee.stats().failures["lost"]), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_that_never_reads_fails_once_its_peer_is_gone() {
+    let network = crate::memory::MemoryNetwork::new(1);
+    let open = async |node_id: &str, port| {
+        let options = OpenOptions::new("c", node_id, vec![SocketAddr::new(ADDR.ip(), port)]);
+        let halves = network.transport().with_connections().open(options.clone()).await.unwrap();
+        (options.streams.take().unwrap(), halves)
+    };
+    let ((callee, _of_callee), (caller, _of_caller)) = (open("a", 1).await, open("b", 2).await);
+    let mut listener = callee.listen("api").unwrap();
+
+    for has_crashed in [false, true] {
+        let mut stream = caller.connect("a", Some(&[ADDR]), "api").await.unwrap();
+        let accepted = listener.accept().await.unwrap();
+        if has_crashed {
+            callee.close_now();
+        }
+        drop(accepted);
+
+        let mut chunks = 0;
+        while stream.write_all(&[0; 50_000]).await.is_ok() {
+            chunks += 1;
+            assert!(chunks < 100, "writes keep succeeding");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopping_node_delivers_what_was_written_although_a_later_write_fails() {
+    let (caller, callee, mut listener) = nodes();
+    let mut stream = caller.connect("peer").await.unwrap();
+    let mut accepted = listener.accept().await.unwrap();
+    accepted.write_all(&[1; 30_000]).await.unwrap();
+
+    let mut bytes = Vec::new();
+    let give_up_and_read = async {
+        assert_eq!(accepted.write_u8(2).await.unwrap_err().kind(), ErrorKind::ConnectionAborted);
+        drop(accepted);
+        stream.read_to_end(&mut bytes).await.unwrap_err();
+    };
+    tokio::join!(biased; callee.flush(), give_up_and_read);
+    assert_eq!(bytes.len(), 30_000);
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,6 +269,20 @@ async fn a_restart_closes_only_the_streams_of_the_old_run() {
 
     assert_eq!(old.read_u8().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
     assert_eq!(caller.streams.stats().open, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_from_before_a_restart_does_not_fail_later_calls() {
+    let (caller, _callee, _listener) = nodes();
+    lock(&caller.dialled).failure = Some(StreamError::unreachable("peer".into(), "old address"));
+    let earlier = tokio::spawn(caller.connect("peer"));
+    sleep(DIAL_TIME / 2).await;
+
+    caller.streams.note_restart("peer", 1);
+    let later = tokio::spawn(caller.connect("peer"));
+    earlier.await.unwrap().unwrap_err();
+    lock(&caller.dialled).failure = None;
+    later.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -56,7 +56,8 @@ async fn gossip_is_unaffected(nodes: Simulated, is_expected: fn(&StreamError) ->
         assert!(took <= usual + DELAY, "{took:?} instead of {usual:?}");
 
         // Each connection has a task in quinn, and each stream one more, at both ends.
-        let tasks = Handle::current().metrics().num_alive_tasks() - usual_tasks - CALLERS;
+        let tasks =
+            Handle::current().metrics().num_alive_tasks().saturating_sub(usual_tasks + CALLERS);
         assert!(tasks < 700, "{tasks} more tasks");
     }
 
