@@ -99,9 +99,9 @@ async fn no_route_copies_a_large_state() {
 }
 
 async fn a_renewal_does_not_copy_the_entries_of_a_large_list() {
-    const KEYS: usize = 5_000;
+    const KEYS: usize = 15_000;
     let node = spawn(&MemoryNetwork::new(1), 0).await;
-    node.set_many((0..KEYS).map(|key| (format!("shard/{key:0200}"), "x"))).expect("they are set");
+    node.set_many((0..KEYS).map(|key| (format!("shard/{key}"), "x"))).expect("they are set");
     let renew = || {
         for key in ["shard/held", "role"] {
             node.set_with_ttl(key, "x", PROMPT * 6).expect("it is set");
@@ -120,7 +120,7 @@ async fn a_renewal_does_not_copy_the_entries_of_a_large_list() {
     renew();
     sleep(PROMPT).await;
     let growth = HEAP.peak_usage().saturating_sub(before);
-    assert!(growth < KEYS * 20, "the heap grew by {growth} bytes");
+    assert!(growth < KEYS * 8, "the heap grew by {growth} bytes");
 }
 
 async fn two_hundred_clients_that_never_read_cost_bounded_memory_and_do_not_slow_gossip() {

@@ -220,6 +220,36 @@ async fn a_first_node_lists_no_targets_while_the_state_of_a_late_stored_peer_is_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_list_omits_the_other_nodes_until_all_their_states_have_arrived() {
+    let network = MemoryNetwork::new(1);
+    let peer = stored_peer(&network).await;
+    peer.set("web", "b").expect("a write");
+    let config = ChitchatConfig::builder("test", "c").listen(["10.0.0.3:7280"]).seeds([STORED]);
+    let config = config.tokio_clock().build().expect("a configuration");
+    let large = chitchat::spawn(config, network.transport()).await.expect("it starts");
+    large.set_many([("web", "c"), ("large", &incompressible(50_000))]).expect("a write");
+    sleep(MINUTE / 6).await;
+
+    let [own, others @ ..] = [OWN, STORED, "10.0.0.3:7280"].map(|it| it.parse().expect("valid"));
+    network.partition(&[own], &others);
+    let node = restart(&network, &[OWN]).await;
+    let app = router_with(node.clone(), Access::full());
+    let list = async || {
+        let Values { stale, values, .. } = get(&app, "/v1/values?prefix=web").await;
+        (stale, values.len())
+    };
+    sleep(MINUTE).await;
+
+    network.set_conditions(Conditions::default().with_rate(10_000));
+    network.heal();
+    until("one state arrives", || node.snapshot().node("b").is_some()).await;
+    assert_eq!(list().await, (true, 0));
+
+    soon("it rejoins", rejoined(&node)).await.expect("it runs");
+    assert_eq!(list().await, (false, 2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn stored_peers_no_longer_matter_once_the_node_has_joined() {
     let network = MemoryNetwork::new(1);
     let peer = stored_peer(&network).await;
