@@ -101,6 +101,25 @@ async fn the_gauge_is_within_a_factor_of_two_of_the_true_lag() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_gauge_follows_the_member_that_lags_most() {
+    let network = network(TWO_MEGABITS / 10);
+    let [writer, reader] = pair(&network, "several").await;
+    let finished_writer = spawn(&network, "several", 3).await;
+    let app = router(reader);
+    sleep(SECOND * 10).await;
+
+    write(&finished_writer, 0, 200_000);
+    sleep(SECOND * 3).await;
+    assert!(gauge(&app, "several").await > 1.0);
+    sleep(SECOND * 60).await;
+    assert!(gauge(&app, "several").await < f64::EPSILON);
+
+    write(&writer, 0, 200_000);
+    sleep(SECOND * 3).await;
+    assert!(gauge(&app, "several").await > 1.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_fast_link_causes_no_warning() {
     let [writer, reader] = pair(&network(TWO_MEGABITS * 50), "fast").await;
     let app = router(reader);
