@@ -264,6 +264,7 @@ pub mod __internal {
     };
 
     pub use crate::driver::address_checks::address_warnings;
+    pub use crate::driver::staleness::{STALE_REASON, stale_remedy};
     pub use crate::handle::deferred::{set_deferred_writer, write_deferred};
     pub use crate::handle::discovery::has_untrusted_member_at;
     pub use crate::handle::own_keys::check_entry;
@@ -273,7 +274,7 @@ pub mod __internal {
     };
     pub use crate::handle::staleness::stale_replicas;
     pub use crate::handle::synced::{join_stage, reach_stage};
-    pub use crate::logging::{Span, fallback_hint};
+    pub use crate::logging::{Span, fallback_hint, stall_remedy};
     pub use crate::shared::broadcast::expiring_keys::{ID_KEY, RelayedKey};
     pub use crate::system::background::{
         lookup_host, restart_on_panic, run_blocking, warn_if_hung,

@@ -234,6 +234,10 @@ pub struct Health {
     pub bytes_sent: u64,
     /// Bytes that the responding member has received from it.
     pub bytes_received: u64,
+    /// Milliseconds for which the responding member has known of one of its writes without having
+    /// received it. `None` while no write is missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_lag_ms: Option<u64>,
 }
 
 /// An event of `GET /v1/watch`, which sends the current state and then every change.

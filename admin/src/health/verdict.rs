@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytesize::ByteSize;
-use chitchat::__internal::{Span, StaleReplica};
+use chitchat::__internal::{STALE_REASON, Span, StaleReplica, stale_remedy};
 use chitchat::protocol::JoinStage;
 use chitchat::transport::AddressFamily;
 use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
@@ -332,16 +332,15 @@ fn oversized_state((owner, limit): &(NodeId, &str)) -> Finding {
 }
 
 fn stale_replica(replica: &StaleReplica, access: &Access) -> Finding {
-    let StaleReplica { owner, lag, largest_key } = replica;
+    let StaleReplica { owner, lag, largest_key, .. } = replica;
     let mut details = format!("the writes of {owner} take {}", Span(*lag));
     if let Some((key, bytes)) = largest_key.as_ref().filter(|(key, _)| access.shows(key)) {
         let size = ByteSize(*bytes as u64).display().si();
         details = format!("{details}, and its largest changing key is {key:?}, with {size}");
     }
 
-    let reason = "the writes of another node keep arriving late";
-    let remedy = "write large values less often, split them into smaller keys, or add bandwidth";
-    let mut finding = Finding::new(ProblemKind::Stale, reason, remedy).details(details);
+    let mut finding =
+        Finding::new(ProblemKind::Stale, STALE_REASON, stale_remedy(replica)).details(details);
     finding.problem.node_id = Some(owner.to_string());
     finding.transient().blocks(false)
 }

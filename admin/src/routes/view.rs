@@ -213,6 +213,7 @@ impl From<NodeHealth> for api::Health {
             round_trip_ms: health.round_trip.map(|time| (time.as_secs_f64() * 1e4).round() / 10.0),
             bytes_sent: health.bytes_sent,
             bytes_received: health.bytes_received,
+            replica_lag_ms: Some(milliseconds(health.replica_lag)).filter(|lag| *lag > 0),
         }
     }
 }

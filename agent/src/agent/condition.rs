@@ -95,7 +95,9 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
             ProblemKind::Stale => true,
             _ => problem.level == Level::Bad,
         };
-        if is_fault && present.insert(problem.kind) && !logged.contains(&problem.kind) {
+        let is_new = is_fault && present.insert(problem.kind) && !logged.contains(&problem.kind);
+        let is_logged_by_library = problem.kind == ProblemKind::Stale;
+        if is_new && !is_logged_by_library {
             tracing::warn!(ready = condition.ready, "{}", printable(&problem.to_string()));
         }
     }

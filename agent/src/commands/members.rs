@@ -271,6 +271,9 @@ fn show(node: &Node) -> Result<(), Failure> {
         if let Some(milliseconds) = health.round_trip_ms {
             row("round trip", Style::Plain, format!("{milliseconds} ms"));
         }
+        if let Some(milliseconds) = health.replica_lag_ms {
+            row("lag", Style::Plain, format!("its keys are {} behind", seconds(milliseconds)));
+        }
 
         let sent = output::bytes(health.bytes_sent);
         let received = output::bytes(health.bytes_received);

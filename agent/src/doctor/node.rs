@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chitchat::__internal::stall_remedy;
 use chitchat::Stats;
 use chitchat_admin::__internal::format_duration;
 use chitchat_admin::api::{Node, Nodes, ProblemKind, Status, Transfer};
@@ -113,9 +114,9 @@ fn examine_transfers(stats: &Stats, findings: &mut Findings) {
     let stalled = stats.transfers.iter().filter(|transfer| transfer.is_stalled);
     for transfer in stalled.clone().take(MAX_LISTED).cloned().map(Transfer::from) {
         let text = format!(
-            "the state transfer for node {:?} has stalled ({transfer}); check the network for \
-             packet loss and MTU problems",
-            transfer.owner
+            "the state transfer for node {:?} has stalled ({transfer}); {}",
+            transfer.owner,
+            stall_remedy(stats.is_overloaded)
         );
         findings.add(Level::Warning, "transfers", text);
     }

@@ -14,6 +14,7 @@ mod host_addrs;
 pub(crate) mod meter;
 mod relay;
 pub(crate) mod seeds;
+pub(crate) mod staleness;
 mod taken_address;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use tracing::Instrument as _;
 
 use crate::driver::address_checks::AddressChecks;
 use crate::driver::seeds::Resolver;
+use crate::driver::staleness::StalenessLog;
 use crate::logging;
 use crate::logging::limit::LogLimiter;
 use crate::shared::seeds::{is_routine, observe_report};
@@ -75,6 +77,7 @@ pub(crate) struct Driver {
     tasks: JoinSet<()>,
     limiter: LogLimiter,
     address_checks: AddressChecks,
+    staleness: StalenessLog,
     /// Whether the node is still encoding a large reply, so that the driver must not sleep.
     is_replying: bool,
     /// Accumulates send errors for a periodic summary in the log.
@@ -132,6 +135,7 @@ impl Driver {
             #[cfg(feature = "metrics")]
             meter: meter::Meter::new(&shared.snapshot()),
             address_checks: AddressChecks::new(&*sender),
+            staleness: StalenessLog::default(),
             shared,
             sender,
             receiving: receiver.recv(),
@@ -380,6 +384,7 @@ impl Driver {
         self.log_failures(outputs.rejected);
         self.log_slow_sync()?;
         self.address_checks.run(&self.shared, &mut self.limiter, now)?;
+        self.staleness.run(&self.shared, &mut self.limiter, now)?;
         #[cfg(feature = "metrics")]
         self.update_metrics(now)?;
         Ok(())
@@ -419,7 +424,8 @@ impl Driver {
         for notice in notices {
             if let Some(suppressed) = self.limiter.allow(logging::notice_line(notice), now) {
                 let is_listed = |addr: &_| self.shared.core_even_if_closed().seeds.lists(addr);
-                logging::write_notice(notice, is_listed, suppressed);
+                let is_overloaded = self.shared.core_even_if_closed().node.is_overloaded();
+                logging::write_notice(notice, is_listed, is_overloaded, suppressed);
             }
         }
     }

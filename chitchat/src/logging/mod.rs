@@ -27,6 +27,9 @@ const MAX_LINES: usize = 16;
 /// Maximum number of similar lines per member and minute. A member can restart ten times a second.
 const MEMBER_BURST: usize = 16;
 
+/// Replaces advice about the network while this node is overloaded, which has the same symptoms.
+pub(crate) const OVERLOAD_REMEDY: &str = "this node is short of CPU time, so raise its CPU limit";
+
 /// Describes a log line to the [`LogLimiter`](crate::logging::limit::LogLimiter), which decides whether
 /// it is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,6 +272,7 @@ pub(crate) fn notice_line(notice: &Notice) -> Line {
 pub(crate) fn write_notice(
     notice: &Notice,
     is_listed: impl Fn(&SocketAddr) -> bool,
+    is_overloaded: bool,
     suppressed: u64,
 ) {
     match notice {
@@ -314,9 +318,8 @@ pub(crate) fn write_notice(
         ),
         Notice::TransferStalled { transfer } => tracing::warn!(
             node = %transfer.owner, source = transfer.source.as_deref(), suppressed,
-            "transfer of a node's state makes no progress: {} of {} bytes, nothing for {:.0?}; check \
-             the link to the source for loss and a small MTU",
-            transfer.received_bytes, transfer.total_bytes, transfer.idle
+            "transfer of a node's state makes no progress: {} of {} bytes, nothing for {:.0?}; {}",
+            transfer.received_bytes, transfer.total_bytes, transfer.idle, stall_remedy(is_overloaded)
         ),
         Notice::OwnerFrozen { id } => tracing::warn!(
             node = %id, suppressed,
@@ -398,6 +401,16 @@ pub(crate) fn write_notice(
             "node restarted, and died before its state had arrived: no longer listed; see its log"
         ),
         other => tracing::warn!(notice = ?other, suppressed, "notice"),
+    }
+}
+
+/// Returns what an operator can do about a stalled transfer.
+#[must_use]
+pub fn stall_remedy(is_overloaded: bool) -> &'static str {
+    if is_overloaded {
+        OVERLOAD_REMEDY
+    } else {
+        "check the link to the source for loss and a small MTU"
     }
 }
 
@@ -563,6 +576,25 @@ mod tests {
     use chitchat_test_support::log::Log;
 
     use super::*;
+
+    #[test]
+    fn a_stalled_transfer_is_not_blamed_on_the_link_while_this_node_is_overloaded() {
+        let log = Log::start("chitchat", tracing::Level::INFO);
+        let transfer = serde_json::json!({
+            "owner": "a", "source": "b", "received_bytes": 1, "total_bytes": 2,
+            "idle": Duration::from_secs(9), "is_stalled": true,
+        });
+        let notice =
+            Notice::TransferStalled { transfer: serde_json::from_value(transfer).unwrap() };
+
+        for is_overloaded in [false, true] {
+            write_notice(&notice, |_| false, is_overloaded, 0);
+
+            let (_, line) = log.take().remove(0);
+            assert_eq!(line.contains("CPU"), is_overloaded, "{line}");
+            assert_eq!(line.contains("link"), !is_overloaded, "{line}");
+        }
+    }
 
     #[test]
     fn only_a_seed_that_times_out_gets_the_hint_about_udp_and_transports() {

@@ -20,6 +20,7 @@ mod metrics;
 mod mirror;
 mod multiplexed;
 mod placement;
+mod staleness;
 mod streams;
 #[cfg(feature = "testing")]
 mod testing;

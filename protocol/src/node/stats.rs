@@ -251,6 +251,11 @@ pub struct NodeHealth {
     /// For a dead node, this distinguishes a closed port from a heartbeat timeout.
     #[serde(default)]
     pub port_closed: bool,
+    /// How long this node has known of a write by that node that it has not received yet.
+    ///
+    /// This is zero while the copy of its keys is up to date, and during its download at a join.
+    #[serde(default)]
+    pub replica_lag: Duration,
 }
 
 impl Node {
@@ -286,6 +291,7 @@ impl Node {
             exceeded_limit: member.incoming.exceeded_limit().map(Exceeded::name),
             has_left: member.has_left(),
             port_closed: is_refused(member),
+            replica_lag: member.missing.as_ref().map_or(Duration::ZERO, |missing| missing.lag(now)),
         }
     }
 }

@@ -33,6 +33,7 @@
  * @property {number} silence_ms
  * @property {number} tolerated_silence_ms
  * @property {number} [round_trip_ms]
+ * @property {number} [replica_lag_ms]
  * @property {number} bytes_sent
  * @property {number} bytes_received
  */

@@ -109,13 +109,14 @@ function facts({ addrs, transport, generation_id, health, transfer, max_version,
 
 /** @param {Health} health */
 function healthFacts(health) {
-  const { phi, round_trip_ms, bytes_sent, bytes_received } = health;
+  const { phi, round_trip_ms, replica_lag_ms, bytes_sent, bytes_received } = health;
   const silence = `${inSeconds(health.silence_ms)} s`;
   const tolerated = `${inSeconds(health.tolerated_silence_ms)} s`;
   return [
     ['Last heartbeat', `${silence} ago; a silent node is dead after ${tolerated}`],
     ['Suspicion (phi)', phi.toFixed(1)],
     ...(round_trip_ms === undefined ? [] : [['Round trip', `${round_trip_ms} ms`]]),
+    ...(replica_lag_ms ? [['Lag', `its keys are ${inSeconds(replica_lag_ms)} s behind`]] : []),
     ['Traffic', `${amount(bytes_sent)} sent to it, ${amount(bytes_received)} received`],
   ];
 }

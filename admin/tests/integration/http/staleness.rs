@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Router;
 use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat::{ChitchatConfig, ChitchatHandle};
-use chitchat_admin::api::{NodeCondition, Problem, ProblemKind};
+use chitchat_admin::api::{Node, NodeCondition, Problem, ProblemKind};
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::soon;
@@ -117,6 +117,13 @@ async fn the_gauge_follows_the_member_that_lags_most() {
     write(&writer, 0, 200_000);
     sleep(SECOND * 3).await;
     assert!(gauge(&app, "several").await > 1.0);
+
+    let lag_of = async |node_id| {
+        let node: Node = get(&app, &format!("/v1/nodes/{node_id}")).await;
+        node.health.expect("it is a peer").replica_lag_ms
+    };
+    assert!(lag_of("node-1").await > Some(1_000));
+    assert_eq!(lag_of("node-3").await, None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,6 +32,8 @@ pub struct StaleReplica {
     pub lag: Duration,
     /// The largest key that the late updates have changed, and the size of its value in bytes.
     pub largest_key: Option<(String, usize)>,
+    /// Whether this node is short of CPU time, which delays updates even on a fast link.
+    pub is_overloaded: bool,
 }
 
 impl Node {
@@ -92,6 +94,7 @@ impl Inspector<'_> {
                 owner: owner.clone(),
                 lag,
                 largest_key: largest_key_after(&member.copy, since_version),
+                is_overloaded: self.node.is_overloaded(),
             })
             .collect()
     }
