@@ -294,6 +294,12 @@ pub struct ClusterStateSnapshot {
     pub(crate) restarting: SortedMap<()>,
 }
 
+/// Returns whether a member is missing from the snapshot only until its new state has arrived.
+#[must_use]
+pub fn is_restarting(snapshot: &ClusterStateSnapshot, node_id: &str) -> bool {
+    snapshot.restarting.get(node_id).is_some()
+}
+
 impl PartialEq for ClusterStateSnapshot {
     fn eq(&self, other: &ClusterStateSnapshot) -> bool {
         self.cluster_id == other.cluster_id

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use chitchat::protocol::__internal::is_restarting;
 use chitchat::protocol::diff_members;
 use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus, OperatorNotice};
 use tokio::time::{Instant, sleep_until};
@@ -257,6 +258,11 @@ fn entries(
             Event::Joined { state } if before.node(&state.id().node_id).is_some() => {
                 (state.id(), Level::Good, "restarted".to_owned())
             }
+            // A large state takes a while to arrive, during which the node is not listed.
+            Event::Removed { id, .. } if is_restarting(after, &id.node_id) => {
+                (id, Level::Good, "restarted".to_owned())
+            }
+            Event::Joined { state } if is_restarting(before, &state.id().node_id) => return None,
             Event::Joined { state } if has_just_joined(state) => {
                 (state.id(), Level::Good, "joined".to_owned())
             }

@@ -140,6 +140,9 @@ fn of_node(notice: &Notice) -> Option<Entry> {
         Notice::NoLongerTrusted { node_id, reason } => {
             about(node_id, Warning, format!("removed: no longer trusted: {reason}"))
         }
+        Notice::DiedWhileRestarting { node_id, .. } => {
+            about(node_id, Bad, "removed: it died before its new state had arrived".into())
+        }
         Notice::NoCredential { reason } => {
             this(Bad, format!("this node has no valid credential, and only observes: {reason}"))
         }

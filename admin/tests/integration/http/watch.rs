@@ -10,7 +10,7 @@ use axum::http::Request;
 use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
 use chitchat::tls::{ClusterCa, TlsConfig, TlsMaterial};
-use chitchat::transport::memory::MemoryNetwork;
+use chitchat::transport::memory::{Conditions, MemoryNetwork};
 use chitchat_admin::api::{Level, Node, Status, StatusCause, WatchEvent};
 use chitchat_admin::{Access, router, router_with};
 use chitchat_test_support::text::incompressible;
@@ -275,6 +275,30 @@ async fn the_history_has_earlier_events_with_their_reasons() {
     a.forget("b").expect("it is dead");
     let text = "removed: a was asked to forget it";
     client.until(|event| matches!(event, WatchEvent::Timeline(it) if it.text == text)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_is_one_entry_in_the_timeline_even_if_the_new_state_takes_a_while() {
+    let network = MemoryNetwork::new(1);
+    let a = spawn(&network, "10.0.0.1", "a", &[]).await;
+    let b = spawn(&network, "10.0.0.2", "b", &[]).await;
+    let mut client = Client::new(&router(a), "monitor=true").await;
+    client.until(|event| matches!(event, WatchEvent::Timeline(it) if it.text == "joined")).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    b.abort().await;
+    network.set_conditions(Conditions::default().with_rate(20_000));
+    let _b = spawn(&network, "10.0.0.2", "b", &[("large", &incompressible(50_000))]).await;
+    let mut events = client.until(|event| matches!(event, WatchEvent::Joined(_))).await;
+    for _ in 0..2 {
+        events.extend(client.until(|event| matches!(event, WatchEvent::Vitals { .. })).await);
+    }
+
+    let texts = events.iter().filter_map(|event| match event {
+        WatchEvent::Timeline(entry) => Some(&*entry.text),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(texts), ["restarted"]);
 }
 
 #[tokio::test(start_paused = true)]
