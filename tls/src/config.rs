@@ -347,10 +347,15 @@ impl ConfigInner {
         match state.source.read() {
             Ok(contents) => {
                 let digest = contents.digest(self.settings.suite.common.hash_provider);
-                (state.digest != digest).then_some(Ok(digest))
+                (!self.is_up_to_date(&state, &digest)).then_some(Ok(digest))
             }
             Err(error) => Some(Err(error)),
         }
+    }
+
+    /// Returns whether loading files with this digest would give the current credentials.
+    fn is_up_to_date(&self, state: &State, digest: &[u8]) -> bool {
+        state.digest == digest && !self.current().has_lost_ca()
     }
 
     pub(crate) fn reload(&self, switch: Switch) -> Result<(), TlsError> {
@@ -367,7 +372,7 @@ impl ConfigInner {
     fn replace(&self, state: &mut State, source: Source, switch: Switch) -> Result<(), TlsError> {
         let contents = source.read()?;
         let digest = contents.digest(self.settings.suite.common.hash_provider);
-        if source == state.source && digest == state.digest {
+        if source == state.source && self.is_up_to_date(state, &digest) {
             log_unchanged(&source);
             return Ok(());
         }

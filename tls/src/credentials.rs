@@ -1,7 +1,7 @@
 //! One version of a node's credentials: what it proves its identity with, and how it verifies
 //! peers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -176,7 +176,8 @@ impl Credentials {
     /// Returns the subjects of the trusted CAs, truncated and escaped, by fingerprint.
     ///
     /// A fingerprint is the first eight bytes of the certificate's SHA-256 hash, as
-    /// `openssl x509 -noout -fingerprint -sha256` prints them. Revoked CAs are omitted.
+    /// `openssl x509 -noout -fingerprint -sha256` prints them. Revoked CAs are omitted, and so are
+    /// those that had expired at the last reload, except for this node's own.
     #[must_use]
     pub fn trust_anchors(&self) -> &BTreeMap<String, String> {
         &self.generation.trust_anchors
@@ -214,6 +215,12 @@ impl Credentials {
     pub fn secret(&self, label: &[u8]) -> [u8; 32] {
         self.generation.own.secrets.derive(label)
     }
+}
+
+/// Returns the trusted CAs above each trusted intermediate CA, by fingerprint.
+#[must_use]
+pub fn ca_ancestors(credentials: &Credentials) -> &BTreeMap<String, BTreeSet<String>> {
+    &credentials.generation.ancestors
 }
 
 impl fmt::Debug for Credentials {

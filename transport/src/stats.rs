@@ -1,7 +1,7 @@
 //! The counters of a transport.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -72,6 +72,10 @@ pub struct TransportStats {
     pub trust_anchors: BTreeMap<String, String>,
     /// Fingerprint of the CA that issued this node's certificate.
     pub certificate_issuer: Option<String>,
+    /// The trusted CAs above each trusted intermediate CA, by fingerprint.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub ca_ancestors: BTreeMap<String, BTreeSet<String>>,
     /// A path that was found to drop large packets within the last five minutes.
     pub small_mtu: Option<SmallMtu>,
     /// Bytes in send queues.

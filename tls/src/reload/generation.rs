@@ -2,7 +2,7 @@
 //!
 //! Each reload creates a new `Generation`. It is unrelated to the generation in a node's id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustls::client::{ResolvesClientCert, Resumption};
@@ -28,6 +28,8 @@ pub(crate) struct Generation {
     pub(crate) own: Arc<OwnCertificate>,
     /// Subjects of the trusted CAs, by fingerprint.
     pub(crate) trust_anchors: BTreeMap<String, String>,
+    /// See [`Loaded::ancestors`].
+    pub(crate) ancestors: BTreeMap<String, BTreeSet<String>>,
     resolver: Arc<SingleCertAndKey>,
     /// The base for each client configuration.
     client: ClientConfig,
@@ -59,11 +61,9 @@ impl Generation {
             }
         };
 
-        let anchors = loaded.cas.anchor_infos.iter().chain(&secrets.anchor_infos);
-        let trust_anchors = anchors
-            .filter(|anchor| anchor.is_trusted())
-            .map(|anchor| (anchor.fingerprint.clone(), anchor.subject.clone()))
-            .collect();
+        let anchors = loaded.cas.accepted_anchors(loaded.loaded_at).chain(&secrets.anchor_infos);
+        let trust_anchors =
+            anchors.map(|anchor| (anchor.fingerprint.clone(), anchor.subject.clone())).collect();
         let trust = Arc::new(Trust { cas: loaded.cas.clone(), secrets });
         let resolver = Arc::new(SingleCertAndKey::from(own.certified.clone()));
 
@@ -91,6 +91,7 @@ impl Generation {
             trust,
             own,
             trust_anchors,
+            ancestors: loaded.ancestors.clone(),
             resolver,
             client,
             server,

@@ -1,6 +1,6 @@
 //! Validates parsed keys, certificates and secrets, as far as that is possible without a node's id.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -27,6 +27,10 @@ pub(crate) struct Loaded {
     /// How many of them changed `identity`.
     pub(crate) leaf_epoch: u64,
     pub(crate) cas: Arc<ChainVerifier>,
+    /// The trusted CAs above each intermediate one, by fingerprint.
+    pub(crate) ancestors: BTreeMap<String, BTreeSet<String>>,
+    /// The time for which expired CAs were determined.
+    pub(crate) loaded_at: SystemTime,
     pub(crate) secrets: Vec<SharedSecret>,
     pub(crate) identity: Identity,
     /// Problems that do not prevent the credentials from being used.
@@ -125,10 +129,26 @@ impl Loaded {
 
         let issuer = identity.certificate().and_then(|own| own.issuer.as_ref());
         cas.own_anchor = issuer.map(|issuer| issuer.fingerprint.clone());
-        warnings.extend(cas.expiry_warnings(SystemTime::now()));
+        let loaded_at = SystemTime::now();
+        warnings.extend(cas.expiry_warnings(loaded_at));
 
-        let cas = Arc::new(cas);
-        Ok(Loaded { epoch: 0, leaf_epoch: 0, cas, secrets, identity, warnings, unusable_list })
+        Ok(Loaded {
+            epoch: 0,
+            leaf_epoch: 0,
+            ancestors: cas.ancestors(&trust_anchors),
+            cas: Arc::new(cas),
+            loaded_at,
+            secrets,
+            identity,
+            warnings,
+            unusable_list,
+        })
+    }
+
+    /// Returns whether a CA has expired since the load, so that the node must stop announcing it.
+    pub(crate) fn has_lost_ca(&self) -> bool {
+        let accepted_at = |time| self.cas.accepted_anchors(time).count();
+        accepted_at(SystemTime::now()) < accepted_at(self.loaded_at)
     }
 
     /// Sets the epochs so that this version follows `previous`.

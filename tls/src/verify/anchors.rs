@@ -148,11 +148,7 @@ pub(crate) fn statuses(
     lists: &RevocationLists,
     provider: &CryptoProvider,
 ) -> Vec<AnchorStatus> {
-    let link = |(certificate, anchor): (&CertificateDer<'_>, _)| {
-        Link::find(&parse(certificate)?, anchor, anchors, lists, provider)
-    };
-    let links = certificates.iter().zip(anchors).map(link).map(Option::unwrap_or_default);
-    let hierarchy = Hierarchy { links: links.collect() };
+    let hierarchy = Hierarchy::of(certificates, anchors, lists, provider);
     let trusted = hierarchy.trusted();
 
     let status = |(index, link): (usize, &Link)| {
@@ -167,6 +163,21 @@ pub(crate) fn statuses(
         }
     };
     hierarchy.links.iter().enumerate().map(status).collect()
+}
+
+/// Returns the anchors above each anchor, by index.
+pub(crate) fn ancestors(
+    certificates: &[CertificateDer<'_>],
+    anchors: &[TrustAnchor<'_>],
+    provider: &CryptoProvider,
+) -> Vec<BTreeSet<usize>> {
+    // This is the usual case, and needs no signature check.
+    if anchors.len() < 2 {
+        return vec![BTreeSet::new(); anchors.len()];
+    }
+
+    let hierarchy = Hierarchy::of(certificates, anchors, &RevocationLists::default(), provider);
+    (0..anchors.len()).map(|anchor| hierarchy.ancestors(anchor)).collect()
 }
 
 /// Returns whether an anchor is an intermediate CA whose issuer is among `anchors`.
@@ -237,6 +248,19 @@ struct Hierarchy {
 }
 
 impl Hierarchy {
+    fn of(
+        certificates: &[CertificateDer<'_>],
+        anchors: &[TrustAnchor<'_>],
+        lists: &RevocationLists,
+        provider: &CryptoProvider,
+    ) -> Hierarchy {
+        let link = |(certificate, anchor): (&CertificateDer<'_>, _)| {
+            Link::find(&parse(certificate)?, anchor, anchors, lists, provider)
+        };
+        let links = certificates.iter().zip(anchors).map(link).map(Option::unwrap_or_default);
+        Hierarchy { links: links.collect() }
+    }
+
     /// Returns the anchors that can be reached from the top without passing a revoked one.
     ///
     /// Every anchor is at or below the top, so all are trusted unless one is revoked.

@@ -5,6 +5,7 @@
 //! end entity to an anchor, which need not use every certificate. Node names are checked elsewhere.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -171,6 +172,34 @@ impl ChainVerifier {
 
     fn is_own(&self, anchor: &AnchorInfo) -> bool {
         self.own_anchor.as_ref() == Some(&anchor.fingerprint)
+    }
+
+    /// Returns the anchors whose certificates are accepted at this time.
+    pub(crate) fn accepted_anchors(&self, now: SystemTime) -> impl Iterator<Item = &AnchorInfo> {
+        let has_expired = move |anchor: &AnchorInfo| anchor.validity.not_after < now;
+        (self.anchor_infos.iter()).filter(move |anchor| {
+            anchor.is_trusted() && (self.is_own(anchor) || !has_expired(anchor))
+        })
+    }
+
+    /// Returns the anchors above each intermediate CA, by fingerprint.
+    ///
+    /// Call it with the same `cas` as for [`new`](Self::new), after applying the revocation lists.
+    pub(crate) fn ancestors(
+        &self,
+        cas: &[CertificateDer<'_>],
+    ) -> BTreeMap<String, BTreeSet<String>> {
+        let fingerprint =
+            |index: &usize| Some(self.trusted_anchor(&self.anchors[*index])?.fingerprint.clone());
+
+        let all = anchors::ancestors(cas, &self.anchors, &self.provider);
+        let intermediates =
+            self.anchor_infos.iter().zip(all).filter(|(_, above)| !above.is_empty());
+        intermediates
+            .map(|(info, above)| {
+                (info.fingerprint.clone(), above.iter().filter_map(fingerprint).collect())
+            })
+            .collect()
     }
 
     /// Returns a warning for each anchor that is ignored because it has expired.

@@ -4,6 +4,7 @@ use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
+use chitchat_tls::__internal::ca_ancestors;
 use chitchat_tls::{
     CaOptions, ClusterCa, NodeCertificate, NodeTls, PeerRole, RevocationList,
     RevocationListOptions, TlsConfig, TlsError, TlsMaterial,
@@ -356,4 +357,40 @@ fn the_advice_for_a_ca_with_a_new_key_is_to_trust_both() {
         assert!(error.to_string().contains("trust both the old and the new CA"), "{error}");
         assert_eq!(accepted([&old, &new], &[]), [true, true]);
     }
+}
+
+#[test]
+fn an_intermediate_ca_depends_on_the_cas_above_it_and_on_only_one_certificate_of_a_renewed_root() {
+    let [root, west] = ["root", "west"].map(Party::new);
+    let (west, renewed, root) = (west.signed_by(&root, 2), root.self_signed(), root.self_signed());
+    let (rack, other) = (below(&west), ca());
+
+    let us =
+        config(&[&rack, &west, &root, &renewed, &other], &[]).bind("c", "us").unwrap().current();
+
+    let ancestors = ca_ancestors(&us);
+    assert_eq!((ancestors.len(), ancestors[us.issuer().unwrap()].len()), (2, 2), "{ancestors:?}");
+}
+
+#[test]
+fn an_expired_ca_is_not_listed_as_trusted_unless_it_is_the_nodes_own() {
+    let expiring_at = |end| {
+        ClusterCa::generate_with("c", CaOptions::default().validity(days_ago(9), end)).unwrap()
+    };
+    let listed =
+        |config: &TlsConfig| config.bind("c", "us").unwrap().current().trust_anchors().len();
+    let (valid, expired) = (ca(), expiring_at(days_ago(1)));
+    assert_eq!(listed(&config(&[&valid, &expired], &[])), 1);
+    assert_eq!(listed(&config(&[&expired, &valid], &[])), 2);
+
+    // The same credentials are loaded again once a CA has expired.
+    let end = std::time::SystemTime::now() + Duration::from_secs(2);
+    let expiring = expiring_at(end);
+    let material = material(&valid.issue("us").unwrap(), &[&valid, &expiring], &[]);
+    let config = TlsConfig::builder().der(material.clone()).build().unwrap();
+    while end.elapsed().is_err() {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    config.update(material).unwrap();
+    assert_eq!(listed(&config), 1);
 }
