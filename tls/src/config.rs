@@ -67,6 +67,9 @@ pub(crate) struct Binding {
     current: RwLock<Arc<Credentials>>,
 }
 
+/// A node, and the credentials that it gets from a reload.
+type Renewal = (Arc<Binding>, Arc<Credentials>);
+
 impl Binding {
     pub(crate) fn current(&self) -> Arc<Credentials> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
@@ -386,15 +389,13 @@ impl ConfigInner {
         })
     }
 
-    /// Checks new credentials for all bound nodes, and applies them to all or none.
-    fn apply(
+    /// Checks new credentials for all bound nodes.
+    fn validate(
         &self,
-        state: &mut State,
-        source: Source,
+        state: &State,
         parsed: Parsed,
-        digest: Vec<u8>,
         switch: Switch,
-    ) -> Result<(), TlsError> {
+    ) -> Result<(Loaded, Vec<Renewal>), TlsError> {
         let mut loaded = Loaded::new(parsed, &self.settings)?;
         let previous = self.current();
         loaded.continue_from(&previous)?;
@@ -416,12 +417,25 @@ impl ConfigInner {
             }
             renewed.push((binding, Arc::new(credentials)));
         }
+        Ok((loaded, renewed))
+    }
+
+    /// Applies new credentials to all bound nodes, or to none.
+    fn apply(
+        &self,
+        state: &mut State,
+        source: Source,
+        parsed: Parsed,
+        digest: Vec<u8>,
+        switch: Switch,
+    ) -> Result<(), TlsError> {
+        let (loaded, renewed) = self.validate(state, parsed, switch)?;
 
         // Nothing can fail from here on.
         for (binding, credentials) in renewed {
             *binding.current.write().unwrap_or_else(PoisonError::into_inner) = credentials;
         }
-        for warning in loaded.warnings.difference(&previous.warnings) {
+        for warning in loaded.warnings.difference(&self.current().warnings) {
             tracing::warn!("{warning}");
         }
 
