@@ -41,6 +41,7 @@ pub use serving::{serve, serve_on_own_thread};
 #[doc(hidden)]
 pub mod __internal {
     pub use crate::access::protect;
+    pub use crate::api::condition::incomplete_view;
     pub use crate::duration::{format_duration, parse_duration};
     pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_KEY_LEN, MAX_VALUE_LEN};
     pub use crate::routes::values::follower::{Follower, Update};

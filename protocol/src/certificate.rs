@@ -11,7 +11,7 @@ use crate::log::MAX_RESERVED_VALUE_LEN;
 /// The maximum number of trusted CAs that are announced or parsed.
 ///
 /// This many still fit into the 1,024 bytes that peers accept for the announcement.
-const MAX_TRUST_ANCHORS: usize = 16;
+pub const MAX_TRUST_ANCHORS: usize = 16;
 
 /// The expiry of a node's certificate, and the CAs that the node trusts.
 ///

@@ -19,6 +19,20 @@ pub struct NodeCondition {
     pub problems: Vec<Problem>,
 }
 
+/// Returns why the member may not list all others as alive, although they run.
+#[must_use]
+pub fn incomplete_view(condition: &NodeCondition) -> Option<String> {
+    use ProblemKind::{Alone, Clock, Duplicate, Isolated, Joining, Rejected, Stopped};
+
+    let hides_members =
+        |kind| matches!(kind, Alone | Clock | Duplicate | Isolated | Joining | Rejected | Stopped);
+    match condition.problems.iter().find(|problem| hides_members(problem.kind)) {
+        Some(problem) => Some(problem.to_string()),
+        None if condition.caught_up => None,
+        None => Some("this node has not caught up with its cluster".to_owned()),
+    }
+}
+
 /// Something that is wrong with the responding member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]

@@ -28,7 +28,7 @@
 //! later versions may add some. Times are in UTC, such as `2026-12-17T08:30:00.250Z`.
 
 mod broadcast;
-mod condition;
+pub(crate) mod condition;
 mod rfc3339;
 mod trust;
 mod values;

@@ -14,8 +14,12 @@ use super::Level;
 pub struct Trust {
     /// The number of live members.
     pub live_nodes: usize,
-    /// How many of them have not announced which CA or secret they use.
+    /// How many of them have not announced which CA or secret they use, or use a CA that the
+    /// responding member does not list, and that may be below any of its own.
     pub unknown_issuers: usize,
+    /// How many of them announce 16 CAs, which is the maximum, and so may trust others too.
+    #[serde(default)]
+    pub full_lists: usize,
     /// The CAs and secrets that any live member trusts or uses, the most used first.
     pub authorities: Vec<Authority>,
     /// The members that are dead or have left, and are therefore not counted.
@@ -39,7 +43,11 @@ pub struct Authority {
     pub is_secret: bool,
     /// The number of live members that trust it.
     pub trusted_by: usize,
-    /// The number of live members whose certificate it has issued.
+    /// The number of live members that do not announce it, but whose list of CAs is full.
+    #[serde(default)]
+    pub trust_unknown: usize,
+    /// The number of live members whose certificate it has issued, directly or through an
+    /// intermediate CA.
     pub used_by: usize,
     /// Up to three live members that do not trust it.
     pub some_distrusting: Vec<String>,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chitchat_admin::api::{Authority, NodeCondition, ProblemKind, Trust};
+use chitchat::protocol::__internal::MAX_TRUST_ANCHORS;
+use chitchat_admin::__internal::incomplete_view;
+use chitchat_admin::api::{Authority, Trust};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
@@ -16,14 +18,17 @@ const QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// The length of a secret's id, in hexadecimal digits.
 const SECRET_ID_LEN: usize = 8;
-/// The length of the part of a fingerprint that nodes announce: eight bytes with colons.
-const FINGERPRINT_LEN: usize = 23;
+/// The length of a SHA-256 fingerprint, and of the part that nodes announce, in hexadecimal digits.
+const SHA_256_LEN: usize = 64;
+const CA_ID_LEN: usize = 16;
+/// What `openssl x509 -fingerprint` prints by default.
+const SHA_1_LEN: usize = 40;
 
 /// Show how many live nodes trust and use each CA or secret, or wait for a step of a rotation.
 ///
-/// With --trusted or --unused, the command waits until this node has caught up, and the condition
-/// holds for every live node. Nodes that are dead or have left do not count, and are named in a
-/// warning.
+/// With --trusted or --unused, the command waits until this node is in contact with its cluster,
+/// and the condition holds for every live node. Nodes that are dead or have left do not count, and
+/// are named in a warning. If all others are dead, it waits until you run `chitchat forget`.
 #[derive(Args)]
 pub(crate) struct TrustArgs {
     /// Wait until every live node trusts the CA or secret with this id.
@@ -32,8 +37,8 @@ pub(crate) struct TrustArgs {
     /// Wait until no live node has a certificate from the CA or secret with this id. Exits with
     /// code 4 if no live node trusts it either, because the id is then probably wrong.
     ///
-    /// Run this on each node, for every CA that you will drop from it. A certificate counts only for
-    /// the nearest trusted CA of its chain, not for the root above that.
+    /// Run this on each node, for every CA that you will drop from it. A root is in use while an
+    /// intermediate CA below it is.
     #[arg(long, value_name = "ID")]
     unused: Option<String>,
     /// Print JSON.
@@ -72,18 +77,23 @@ pub(crate) async fn trust(args: &TrustArgs) -> Result<(), Failure> {
 
 /// Also accepts the whole output of `openssl x509 -fingerprint -sha256`.
 ///
-/// The error does not repeat the text, which may be a secret instead of its id.
+/// No message repeats the text, which may be a secret instead of its id.
 fn parse_id(text: &str) -> Result<String, Failure> {
-    let is_hex =
-        |text: &str, len| text.len() == len && text.bytes().all(|it| it.is_ascii_hexdigit());
     let text = text.trim();
     let id = text.rsplit_once('=').map_or(text, |(_, id)| id).trim_start_matches("secret ");
+    let digits = id.replace(':', "");
+    let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
 
-    let fingerprint = id.get(..FINGERPRINT_LEN).filter(|_| id.split(':').all(|it| is_hex(it, 2)));
-    match fingerprint {
-        Some(fingerprint) => Ok(fingerprint.to_ascii_uppercase()),
-        None if is_hex(id, SECRET_ID_LEN) => Ok(id.to_ascii_lowercase()),
-        None => Err(Failure::usage(
+    match digits.len() {
+        SECRET_ID_LEN if is_hex && digits == id => Ok(digits.to_ascii_lowercase()),
+        CA_ID_LEN | SHA_256_LEN if is_hex => {
+            let bytes = (0..CA_ID_LEN).step_by(2).map(|at| &digits[at..at + 2]);
+            Ok(Vec::from_iter(bytes).join(":").to_ascii_uppercase())
+        }
+        SHA_1_LEN if is_hex => Err(Failure::usage(
+            "the id is a SHA-1 fingerprint; use that of `openssl x509 -noout -fingerprint -sha256`",
+        )),
+        _ => Err(Failure::usage(
             "the id is neither that of a secret nor the fingerprint of a CA; copy it from the \
              output of `chitchat trust`",
         )),
@@ -94,13 +104,12 @@ async fn wait(client: &Client, goal: &Goal) -> Result<Trust, Failure> {
     let quiet_until = Instant::now() + QUIET_TIME;
     let mut explained = String::new();
     loop {
-        let obstacle = match incomplete_view(&client.get("/v1/condition").await?) {
-            Some(obstacle) => obstacle,
-            None => {
-                let trust = client.get("/v1/trust").await?;
-                let Some(obstacle) = goal.obstacle(&trust)? else { return Ok(trust) };
-                obstacle
-            }
+        let obstacle = match complete_summary(client).await? {
+            Ok(trust) => match goal.obstacle(&trust)? {
+                Some(obstacle) => obstacle,
+                None => return Ok(trust),
+            },
+            Err(obstacle) => obstacle,
         };
 
         if Instant::now() >= quiet_until && obstacle != explained {
@@ -111,17 +120,16 @@ async fn wait(client: &Client, goal: &Goal) -> Result<Trust, Failure> {
     }
 }
 
-/// Returns why the node may not know all members, even as dead ones.
-fn incomplete_view(condition: &NodeCondition) -> Option<String> {
-    use ProblemKind::{Alone, Clock, Duplicate, Joining, Rejected, Stopped};
-
-    let hides_members =
-        |kind| matches!(kind, Alone | Clock | Duplicate | Joining | Rejected | Stopped);
-    match condition.problems.iter().find(|problem| hides_members(problem.kind)) {
-        Some(problem) => Some(problem.to_string()),
-        None if condition.caught_up => None,
-        None => Some("this node has not caught up with its cluster".to_owned()),
+/// Returns the summary, or why it may leave out nodes that are running.
+async fn complete_summary(client: &Client) -> Result<Result<Trust, String>, Failure> {
+    let obstacle = async || Ok::<_, Failure>(incomplete_view(&client.get("/v1/condition").await?));
+    if let Some(obstacle) = obstacle().await? {
+        return Ok(Err(obstacle));
     }
+
+    let trust = client.get("/v1/trust").await?;
+    // The node may have lost its peers between the two requests.
+    Ok(obstacle().await?.map_or(Ok(trust), Err))
 }
 
 impl Goal {
@@ -145,25 +153,43 @@ fn with_id<'a>(id: &'a str, trust: &'a Trust) -> impl Iterator<Item = &'a Author
 
 fn distrust_of(id: &str, trust: &Trust) -> Option<String> {
     let Some(authority) = with_id(id, trust).max_by_key(|authority| authority.trusted_by) else {
-        return Some(format!("no live node trusts {id} yet, among the 16 CAs that each announces"));
+        let missing = "no live node trusts this id yet; expired and revoked CAs do not count";
+        return unknown_trust(trust.full_lists).or(Some(missing.to_owned()));
     };
 
-    let missing = trust.live_nodes.saturating_sub(authority.trusted_by);
-    let names = named(&authority.some_distrusting, missing);
-    (missing > 0).then(|| format!("{} is not trusted by {names}", authority.name))
+    match trust.live_nodes.saturating_sub(authority.trusted_by + authority.trust_unknown) {
+        0 => unknown_trust(authority.trust_unknown),
+        count => {
+            let names = named(&authority.some_distrusting, count);
+            Some(format!("{} is not trusted by {names}", authority.name))
+        }
+    }
+}
+
+/// For nodes that do not announce a CA, but may have had no room for it.
+fn unknown_trust(count: usize) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "it is unknown whether {count} of the live nodes trust this id, because they announce \
+             only {MAX_TRUST_ANCHORS} CAs; remove some from their CA files"
+        )
+    })
 }
 
 fn users_of(id: &str, trust: &Trust) -> Result<Option<String>, Failure> {
     let Some(authority) = with_id(id, trust).max_by_key(|authority| authority.used_by) else {
-        return Err(Failure::not_found(format!(
-            "no live node trusts or uses {id}; compare the id with the output of `chitchat trust`"
-        )));
+        let error = "no live node trusts or uses this id; compare the id with the output of \
+                     `chitchat trust`";
+        return unknown_trust(trust.full_lists).map(Some).ok_or_else(|| Failure::not_found(error));
     };
 
     let names = named(&authority.some_using, authority.used_by);
     Ok(match (authority.used_by, trust.unknown_issuers) {
         (0, 0) => None,
-        (0, unknown) => Some(format!("{unknown} of the live nodes do not say what they use")),
+        (0, unknown) => Some(format!(
+            "{unknown} of the live nodes do not say what they use, or use a CA that is not in this \
+             node's CA file; give all nodes the same file"
+        )),
         _ => Some(format!("{} is used by {names}", authority.name)),
     })
 }

@@ -65,6 +65,7 @@
  * @typedef {object} Trust
  * @property {number} live_nodes
  * @property {Authority[]} authorities
+ * @property {string[]} absent_nodes
  * @property {string} level
  * @property {string} advice
  */
@@ -73,6 +74,7 @@
  * @typedef {object} Authority
  * @property {string} name
  * @property {number} trusted_by
+ * @property {number} trust_unknown
  * @property {number} used_by
  * @property {string[]} some_distrusting
  */

@@ -11,6 +11,8 @@ import { expires, expiry } from './words.js';
 const MAX_CAS = 6;
 /** Certificates under "Next to expire". */
 const MAX_EXPIRING = 5;
+/** Nodes that are named because the summary does not count them. */
+const MAX_ABSENT = 10;
 
 export function trust() {
   const certified = [...nodes.values()].flatMap(({ node_id, status, certificate }) =>
@@ -23,6 +25,7 @@ export function trust() {
 
   byId('advice').className = trustSummary?.level ?? '';
   text(byId('advice'), trustSummary?.advice ?? '');
+  fill(byId('absent'), absentLines(trustSummary?.absent_nodes ?? []));
   fill(byId('cas'), trustSummary ? authorityLines(trustSummary) : []);
 
   certified.sort(
@@ -55,18 +58,37 @@ function authorityLines({ authorities, level, live_nodes }) {
  * @param {Authority} authority
  * @param {number} total the number of live nodes
  */
-function authorityLine({ name, trusted_by, used_by, some_distrusting }, total) {
-  /** @type {Line} */
-  const line = [
+function authorityLine({ name, trusted_by, trust_unknown, used_by, some_distrusting }, total) {
+  const distrusting = total - trusted_by - trust_unknown;
+  return [
     `${name}: trusted by ${trusted_by} of ${total}, has issued ${used_by} of their certificates`,
+    ...(trust_unknown ? [`; unknown for ${trust_unknown}`] : []),
+    ...(distrusting ? ['; not trusted by ', ...named(some_distrusting, distrusting)] : []),
   ];
-  for (const [at, id] of some_distrusting.entries()) {
-    line.push(at ? ', ' : '; not trusted by ', { id });
-  }
+}
 
-  const more = total - trusted_by - some_distrusting.length;
-  if (more > 0) line.push(` and ${more} more`);
-  return line;
+/**
+ * The next step of a rotation would lock these nodes out.
+ * @param {string[]} ids
+ * @returns {Line[]}
+ */
+function absentLines(ids) {
+  if (!ids.length) return [];
+
+  const warning =
+    'Nodes that are dead or have left are not counted. Update them before they return: ';
+  return [[warning, ...named(ids.slice(0, MAX_ABSENT), ids.length)]];
+}
+
+/**
+ * Such as "a, b and 4 more".
+ * @param {string[]} some
+ * @param {number} count
+ * @returns {Line}
+ */
+function named(some, count) {
+  const links = some.flatMap((id, at) => (at ? [', ', { id }] : [{ id }]));
+  return count > some.length ? [...links, ` and ${count - some.length} more`] : links;
 }
 
 /**

@@ -1,20 +1,36 @@
 //! Says which step of a rotation a cluster is in. `docs/certificates.md` describes the steps.
 
+use chitchat::protocol::__internal::MAX_TRUST_ANCHORS;
+
+use super::Tally;
 use crate::api::{Authority, Level};
 use crate::health::listed;
 
 /// `total` is the number of live members.
-pub(super) fn advise(authorities: &[Authority], total: usize) -> (Level, String) {
-    let mut partly_trusted = authorities.iter().filter(|authority| authority.trusted_by < total);
+pub(super) fn advise(tallies: &[Tally], total: usize) -> (Level, String) {
+    let authorities = Vec::from_iter(tallies.iter().map(|tally| &tally.authority));
+    let issuers = tallies.iter().filter(|tally| tally.is_issuer).map(|tally| &tally.authority);
+    let issuers = Vec::from_iter(issuers);
     let has_secret = authorities.iter().any(|authority| authority.is_secret);
 
-    if let Some(rejected) = partly_trusted.clone().find(|authority| authority.used_by > 0) {
-        let (count, name) = (total - rejected.trusted_by, &rejected.name);
+    if let Some(rejected) = issuers.iter().find(|issuer| !issuer.some_distrusting.is_empty()) {
+        let (count, name) = (total - rejected.trusted_by - rejected.trust_unknown, &rejected.name);
         let place = if rejected.is_secret { "secrets" } else { "CA files" };
         let problem = format!("{count} of {total} nodes reject certificates of {name}");
         return (Level::Bad, format!("{problem}: add it to their {place}"));
     }
 
+    if let Some(Authority { trust_unknown, name, .. }) =
+        authorities.iter().find(|authority| authority.trust_unknown > 0)
+    {
+        let advice = format!(
+            "It is unknown whether {trust_unknown} of {total} nodes trust {name}: keep their CA \
+             files below {MAX_TRUST_ANCHORS} CAs"
+        );
+        return (Level::Warning, advice);
+    }
+
+    let mut partly_trusted = authorities.iter().filter(|authority| authority.trusted_by < total);
     if let Some(Authority { trusted_by, name, .. }) = partly_trusted.next() {
         let remedy = if has_secret {
             "finish adding or dropping it before the next step"
@@ -28,16 +44,16 @@ pub(super) fn advise(authorities: &[Authority], total: usize) -> (Level, String)
         1 => "The only live node trusts".to_owned(),
         _ => format!("All {total} nodes trust"),
     };
-    match authorities {
+    match authorities[..] {
         [] => (Level::Info, "No live node has a secret or a certificate".to_owned()),
         [only] => (Level::Good, format!("{all_trust} {}", only.name)),
-        _ if has_secret => advise_with_secret(authorities, &all_trust),
-        _ => advise_with_cas(authorities, &all_trust),
+        _ if has_secret => advise_with_secret(&authorities, &all_trust),
+        _ => advise_with_cas(&authorities, &issuers, &all_trust),
     }
 }
 
 /// For several authorities that all members trust, of which at least one is a secret.
-fn advise_with_secret(authorities: &[Authority], all_trust: &str) -> (Level, String) {
+fn advise_with_secret(authorities: &[&Authority], all_trust: &str) -> (Level, String) {
     let Some(unused) = authorities.iter().find(|authority| authority.used_by == 0) else {
         let names = Vec::from_iter(authorities.iter().map(|authority| authority.name.clone()));
         let advice = format!("Nodes still use each of {}: drop none yet", listed(&names));
@@ -55,17 +71,19 @@ fn advise_with_secret(authorities: &[Authority], all_trust: &str) -> (Level, Str
 }
 
 /// For several CAs that all members trust.
-fn advise_with_cas(authorities: &[Authority], all_trust: &str) -> (Level, String) {
-    let all_trust = format!("{all_trust} {} CAs", authorities.len());
-    let Some(unused) = authorities.iter().find(|authority| authority.used_by == 0) else {
-        let state = format!("{all_trust}, and each has issued some of their certificates");
-        return (Level::Warning, format!("{state}: drop none yet"));
-    };
-
-    let advice = format!(
-        "{all_trust}. {} has issued none of their certificates: if it is the old one, drop it, but \
-         keep the root of an intermediate CA that is in use",
-        unused.name
-    );
-    (Level::Good, advice)
+fn advise_with_cas(cas: &[&Authority], issuers: &[&Authority], all_trust: &str) -> (Level, String) {
+    let count = cas.len();
+    match (cas.iter().find(|ca| ca.used_by == 0), issuers) {
+        (Some(Authority { name, .. }), _) => {
+            let state =
+                format!("{all_trust} {count} CAs. {name} has issued none of their certificates");
+            (Level::Good, format!("{state}: if it is the old one, drop it"))
+        }
+        (None, [only]) => (Level::Good, format!("{all_trust} {} and the CAs above it", only.name)),
+        (None, _) => {
+            let state =
+                format!("{all_trust} {count} CAs, and each has issued some of their certificates");
+            (Level::Warning, format!("{state}: drop none yet"))
+        }
+    }
 }

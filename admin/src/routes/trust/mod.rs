@@ -8,9 +8,12 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use chitchat::protocol::__internal::MAX_TRUST_ANCHORS;
+use chitchat::transport::TransportStats;
 use chitchat::{NodeState, NodeStatus};
 
-use crate::api::{Authority, Certificate, Trust};
+use crate::api::condition::incomplete_view;
+use crate::api::{Authority, Certificate, Level, Trust};
 use crate::error_response::ErrorResponse;
 use crate::routes::query::Parameters;
 use crate::routes::view::{View, certificate};
@@ -31,9 +34,28 @@ impl Member {
         self.certificate.as_ref().is_some_and(|it| it.trusted_cas.contains_key(fingerprint))
     }
 
+    /// Whether it may trust more CAs than it announces.
+    fn has_full_list(&self) -> bool {
+        self.certificate.as_ref().is_some_and(|it| it.trusted_cas.len() >= MAX_TRUST_ANCHORS)
+    }
+
+    /// The nearest CA in its chain that it trusts.
     fn issuer(&self) -> Option<&str> {
         self.certificate.as_ref()?.issuer.as_deref()
     }
+
+    /// Its issuer, and the CAs above that. Members do not announce those, but this node's CA file
+    /// has them.
+    fn chain<'a>(&'a self, own: &'a TransportStats) -> impl Iterator<Item = &'a str> {
+        let above = self.issuer().and_then(|issuer| own.ca_ancestors.get(issuer));
+        self.issuer().into_iter().chain(above.into_iter().flatten().map(String::as_str))
+    }
+}
+
+/// An authority, and whether it is the nearest one in any member's chain.
+struct Tally {
+    authority: Authority,
+    is_issuer: bool,
 }
 
 /// `GET /v1/trust`
@@ -53,40 +75,75 @@ pub(crate) async fn trust(
     let members = Vec::from_iter(snapshot.live_nodes().map(member));
     let absent = snapshot.nodes().filter(|state| state.status() != NodeStatus::Alive);
 
-    Ok(Json(summarize(&members, absent.map(node_id).collect())))
+    let own = view.node.stats().transport;
+    let mut trust = summarize(&members, absent.map(node_id).collect(), &own);
+
+    let suggests_next_step = trust.level == Level::Good && trust.authorities.len() > 1;
+    if suggests_next_step && incomplete_view(&view.checkup.condition(&view.access)).is_some() {
+        trust.level = Level::Warning;
+        trust.advice = "This node may not see all running nodes: drop nothing yet".to_owned();
+    }
+    Ok(Json(trust))
 }
 
-fn summarize(members: &[Member], absent_nodes: Vec<String>) -> Trust {
-    let mut by_fingerprint = BTreeMap::new();
+fn summarize(members: &[Member], absent_nodes: Vec<String>, own: &TransportStats) -> Trust {
+    let mut subjects = BTreeMap::new();
     for certificate in members.iter().filter_map(|member| member.certificate.as_ref()) {
         for (fingerprint, subject) in &certificate.trusted_cas {
-            let entry = by_fingerprint.entry(fingerprint.as_str());
-            entry.or_insert_with(|| new_authority(fingerprint, subject)).trusted_by += 1;
+            subjects.entry(fingerprint.as_str()).or_insert(subject.as_str());
         }
     }
+    for fingerprint in members.iter().flat_map(|member| member.chain(own)) {
+        let subject = own.trust_anchors.get(fingerprint).map_or("CA", String::as_str);
+        subjects.entry(fingerprint).or_insert(subject);
+    }
+
+    let tally = |(fingerprint, subject)| tally(fingerprint, subject, members, own);
+    let mut tallies = Vec::from_iter(subjects.into_iter().map(tally));
+    tallies.sort_by_key(|Tally { authority, is_issuer }| {
+        Reverse((authority.used_by, authority.trusted_by, *is_issuer))
+    });
+
+    let has_unknown_issuer = |member: &&Member| {
+        member.issuer().is_none_or(|issuer| !own.trust_anchors.contains_key(issuer))
+    };
+    let (level, advice) = advice::advise(&tallies, members.len());
+    Trust {
+        live_nodes: members.len(),
+        unknown_issuers: members.iter().filter(has_unknown_issuer).count(),
+        full_lists: members.iter().filter(|member| member.has_full_list()).count(),
+        authorities: tallies.into_iter().map(|tally| tally.authority).collect(),
+        absent_nodes,
+        level,
+        advice,
+    }
+}
+
+fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportStats) -> Tally {
+    let mut authority = new_authority(fingerprint, subject);
+    let name = |names: &mut Vec<String>, member: &Member| {
+        if names.len() < MAX_NAMED {
+            names.push(member.node_id.clone());
+        }
+    };
 
     for member in members {
-        let Some(issuer) = member.issuer() else { continue };
-        let authority = by_fingerprint.entry(issuer).or_insert_with(|| new_authority(issuer, "CA"));
-        authority.used_by += 1;
-        if authority.some_using.len() < MAX_NAMED {
-            authority.some_using.push(member.node_id.clone());
+        if member.trusts(fingerprint) {
+            authority.trusted_by += 1;
+        } else if member.has_full_list() {
+            authority.trust_unknown += 1;
+        } else {
+            name(&mut authority.some_distrusting, member);
+        }
+
+        if member.chain(own).any(|ca| ca == fingerprint) {
+            authority.used_by += 1;
+            name(&mut authority.some_using, member);
         }
     }
 
-    for (fingerprint, authority) in &mut by_fingerprint {
-        let distrusting = members.iter().filter(|member| !member.trusts(fingerprint));
-        let named = distrusting.take(MAX_NAMED).map(|member| member.node_id.clone());
-        authority.some_distrusting = named.collect();
-    }
-
-    let mut authorities = Vec::from_iter(by_fingerprint.into_values());
-    authorities.sort_by_key(|authority| Reverse((authority.used_by, authority.trusted_by)));
-
-    let live_nodes = members.len();
-    let unknown_issuers = members.iter().filter(|member| member.issuer().is_none()).count();
-    let (level, advice) = advice::advise(&authorities, live_nodes);
-    Trust { live_nodes, unknown_issuers, authorities, absent_nodes, level, advice }
+    let is_issuer = members.iter().any(|member| member.issuer() == Some(fingerprint));
+    Tally { authority, is_issuer }
 }
 
 fn new_authority(fingerprint: &str, subject: &str) -> Authority {
@@ -102,6 +159,7 @@ fn new_authority(fingerprint: &str, subject: &str) -> Authority {
         name,
         is_secret: secret_id.is_some(),
         trusted_by: 0,
+        trust_unknown: 0,
         used_by: 0,
         some_distrusting: Vec::new(),
         some_using: Vec::new(),
@@ -124,16 +182,18 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::api::Level;
 
     type Ca = (&'static str, &'static str);
 
     const OLD_CA: Ca = ("3F:2A:11", "CN=old, O=example");
     const NEW_CA: Ca = ("AA:01:22", "CN=new");
+    /// An intermediate CA that [`OLD_CA`] has issued.
+    const MIDDLE_CA: Ca = ("77:00:33", "CN=middle");
     const OLD_SECRET: Ca = ("3F:2A:11", "CN=chitchat secret 1111111100000000");
     const NEW_SECRET: Ca = ("AA:01:22", "CN=chitchat secret 2222222200000000");
 
-    /// Each member trusts some CAs, of which the first has issued its certificate.
+    /// Each member trusts some CAs, of which the first has issued its certificate. The first member
+    /// responds.
     fn trust_of(members: &[&[Ca]]) -> Trust {
         let member = |(number, cas): (usize, &&[Ca])| Member {
             node_id: format!("node-{number}"),
@@ -143,7 +203,13 @@ mod tests {
                 issuer: Some((*issuer).to_owned()),
             }),
         };
-        summarize(&Vec::from_iter(members.iter().enumerate().map(member)), Vec::new())
+
+        let mut own = TransportStats::default();
+        own.trust_anchors = members[0].iter().map(|ca| (ca.0.into(), ca.1.into())).collect();
+        if members[0].contains(&MIDDLE_CA) && members[0].contains(&OLD_CA) {
+            own.ca_ancestors.insert(MIDDLE_CA.0.into(), [OLD_CA.0.into()].into());
+        }
+        summarize(&Vec::from_iter(members.iter().enumerate().map(member)), Vec::new(), &own)
     }
 
     #[track_caller]
@@ -173,6 +239,38 @@ mod tests {
         assert_advice(&[&[new, old], &[old, new]], Level::Warning, "drop none yet");
         assert_advice(&[&[new, old], &[new, old]], Level::Good, "11111111, and none uses it");
         assert_advice(&[&[old], &[new, old]], Level::Bad, "add it to their secrets");
+    }
+
+    #[test]
+    fn a_root_is_in_use_while_an_intermediate_ca_below_it_is() {
+        let (root, middle, new) = (OLD_CA, MIDDLE_CA, NEW_CA);
+        let trust = trust_of(&[&[new, middle, root], &[middle, root, new]]);
+        let used = trust.authorities.iter().find(|authority| authority.id == root.0);
+        assert_eq!(used.expect("the root").some_using, ["node-1"]);
+
+        assert_advice(&[&[middle, root]], Level::Good, "middle (77:00) and the CAs above it");
+        assert_advice(&[&[middle, root, new]], Level::Good, "new (AA:01) has issued none");
+        assert_advice(&[&[middle, root], &[middle]], Level::Warning, "1 of 2 nodes trust old");
+    }
+
+    #[test]
+    fn an_issuer_that_this_node_does_not_list_may_be_below_any_of_its_cas() {
+        let trust = trust_of(&[&[NEW_CA, OLD_CA], &[MIDDLE_CA, OLD_CA, NEW_CA]]);
+
+        assert_eq!(trust.unknown_issuers, 1);
+    }
+
+    #[test]
+    fn a_member_with_a_full_list_may_trust_any_ca() {
+        let others = "a b c d e f g h i j k l m n o".split(' ').map(|name| (name, name));
+        let full = Vec::from_iter([OLD_CA].into_iter().chain(others));
+
+        let trust = trust_of(&[&[NEW_CA, OLD_CA], &full]);
+
+        let new = trust.authorities.iter().find(|authority| authority.id == NEW_CA.0);
+        let new = new.expect("the new CA");
+        assert_eq!((trust.full_lists, new.trust_unknown, new.some_distrusting.len()), (1, 1, 0));
+        assert!(trust.level == Level::Warning && trust.advice.contains("unknown"), "{trust:?}");
     }
 
     #[test]

@@ -39,10 +39,15 @@ async fn the_page_follows_a_rotation_and_says_which_certificates_expire_first() 
     assert!(cas.contains("not trusted by node-07, node-08, node-09 and 2 more"), "{cas}");
     assert_eq!(browser.text("#expiring li:first-child").await, "node-12 expires in 3 days");
     assert_eq!(browser.text("#certificate").await, "its certificate expires in 90 days");
+    assert_eq!(browser.text("#absent").await, "");
 
-    current.send_replace(Some(summary(50, "good", "all trust both")));
+    let mut finished = summary(50, "good", "all trust both");
+    finished.absent_nodes = (50..62).map(|number| format!("node-{number}")).collect();
+    current.send_replace(Some(finished));
     tick();
     browser.until("document.querySelector('#advice.good')?.innerText === 'all trust both'").await;
+    let absent = browser.text("#absent").await;
+    assert!(absent.contains("return: node-50, node-51") && absent.ends_with("2 more"), "{absent}");
 
     current.send_replace(None);
     tick();

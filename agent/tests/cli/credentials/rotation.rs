@@ -4,15 +4,16 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
-use chitchat::tls::ClusterCa;
+use chitchat::tls::{CaOptions, ClusterCa};
 use chitchat_test_support::process::output;
 use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::wait::block_until;
 use serde_json::Value;
 
 use super::secret::{CA, CERTIFICATE, Cluster, Member, folder_with, new_secret};
-use crate::process::{Running, chitchat, run};
+use crate::process::{Ended, Running, chitchat, run};
 
 const MANUAL: &str = include_str!("../../../../docs/certificates.md");
 
@@ -171,8 +172,16 @@ fn a_wrong_id_is_an_error_that_does_not_repeat_a_secret() {
     let secret = new_secret();
     let member = Member::start("a", "quic", &secret, None);
 
-    let unknown = member.run(&["trust", "--unused", "0123abcd"]);
-    assert!(unknown.code == Some(4) && unknown.err.contains("compare the id"), "{unknown:?}");
+    // The second one could be a secret, too.
+    for id in ["0123abcd".to_owned(), "77".repeat(32)] {
+        let Ended { code, err: error, .. } = member.run(&["trust", "--unused", &id]);
+        assert_eq!(code, Some(4), "{error}");
+        assert!(error.contains("compare the id") && !error.contains("77"), "{error}");
+    }
+    let sha_1 = format!("SHA1 Fingerprint={}", ["AB"; 20].join(":"));
+    for id in [&sha_1, &"ab".repeat(20)] {
+        assert!(member.run(&["trust", "--trusted", id]).failure(2).contains("-sha256"));
+    }
     for id in ["", "null", "AA:01", secret.trim_end()] {
         let error = member.run(&["trust", &format!("--trusted={id}")]).failure(2);
         assert!(!error.contains(secret.trim_end()), "{error}");
@@ -194,4 +203,73 @@ fn a_node_that_has_not_found_its_cluster_keeps_waiting() {
 
     // Without "yet", the node has given up, and counts as caught up.
     waiting.log_line("waiting: no seed has responded (");
+}
+
+#[test]
+fn a_node_that_has_lost_all_its_peers_keeps_waiting_until_they_are_forgotten() {
+    let (old, new) = (new_secret(), new_secret());
+    let a = Member::start("a", "quic", &(old.clone() + &new), None);
+    let mut b = Member::start("b", "quic", &old, Some(&a));
+    let summary = || a.run(&["trust", "--json"]).json();
+    block_until("they meet", || summary()["live_nodes"] == 2);
+    let new_id = summary()["authorities"][1]["id"].as_str().expect("an id").to_owned();
+    let mut waiting = Running::start(&mut a.command(&["trust", "--trusted", &new_id]));
+    waiting.log_line("is not trusted by b");
+
+    b.process.kill();
+
+    waiting.log_line("waiting: this node has lost all its peers");
+    assert_eq!(summary()["level"], "warning");
+    block_until("b is forgotten", || a.run(&["forget", "b"]).code == Some(0));
+    assert_eq!(waiting.wait(), Some(0));
+}
+
+/// Starts a node with a certificate from the first of the CAs that it trusts.
+fn trusting(cas: &[&ClusterCa]) -> Member {
+    let folder = folder_with(&[CA, CERTIFICATE].concat(), "");
+    cas[0].issue("a").expect("issued").write_pem_files(&folder).expect("written");
+    let file: String = cas.iter().map(|ca| ca.certificate_pem()).collect();
+    fs::write(folder.path().join("ca.pem"), file).expect("written");
+    Member::start_in(folder, "a", "quic", None)
+}
+
+/// The id under which a node lists this CA.
+fn id_of(ca: &ClusterCa) -> String {
+    let tls = ca.issue("a").expect("issued").tls_config().expect("valid");
+    tls.bind("test", "a").expect("valid").current().issuer().expect("an issuer").to_owned()
+}
+
+#[track_caller]
+fn assert_waits(member: &Member, goal: &str, ca: &ClusterCa, reason: &str) {
+    Running::start(&mut member.command(&["trust", goal, &id_of(ca)])).log_line(reason);
+}
+
+#[test]
+fn a_root_with_an_intermediate_in_use_is_not_unused_and_an_expired_ca_is_not_trusted() {
+    let root = ClusterCa::generate("test").expect("a CA");
+    let middle = root.intermediate(CaOptions::default()).expect("a CA");
+    let yesterday = SystemTime::now() - Duration::from_hours(24);
+    let expired = CaOptions::default().validity(yesterday - Duration::from_hours(24), yesterday);
+    let expired = ClusterCa::generate_with("test", expired).expect("a CA");
+    let member = trusting(&[&middle, &root, &expired]);
+
+    assert_waits(&member, "--unused", &root, "is used by a");
+    assert_waits(&member, "--trusted", &expired, "no live node trusts this id");
+
+    let without_colons = id_of(&root).replace(':', "").to_lowercase();
+    for id in [&without_colons, &format!("{without_colons:0<64}")] {
+        member.run(&["trust", "--trusted", id]).success();
+    }
+}
+
+#[test]
+fn a_ca_that_a_full_list_leaves_out_is_unknown() {
+    let cas = [(); 17].map(|()| ClusterCa::generate("test").expect("a CA"));
+    let member = trusting(&cas.each_ref());
+    let announced = member.run(&["trust"]).success();
+    let omitted = cas.iter().find(|ca| !announced.contains(&id_of(ca))).expect("one is too many");
+
+    for goal in ["--trusted", "--unused"] {
+        assert_waits(&member, goal, omitted, "it is unknown whether 1 of the live nodes");
+    }
 }
