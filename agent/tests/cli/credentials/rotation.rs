@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use chitchat::tls::{CaOptions, ClusterCa};
@@ -18,7 +18,13 @@ use crate::process::{Ended, Running, chitchat, run};
 const MANUAL: &str = include_str!("../../../../docs/certificates.md");
 
 /// Runs a command in the directory of a member, which stands for `/etc/chitchat` on its host.
+///
+/// Each command fails once on the last host. It differs from others in its text or its input.
 const SSH: &str = r#"#!/bin/sh
+cat > input
+failed="failed-$(echo "$2" | cat - input | cksum)"
+if [ "$1" = c ] && ! [ -e "$failed" ]; then touch "$failed"; exit 255; fi
+exec < input
 cd "hosts/$1" && CHITCHAT_ADMIN_SOCKET=./socket exec sh -c "$(echo "$2" | sed 's|/etc/chitchat/|./|g')"
 "#;
 
@@ -31,7 +37,7 @@ fn lacks(program: &str) -> bool {
     is_missing
 }
 
-/// Runs the first script under a heading on the host of the first member.
+/// Runs the first script under a heading on the host of the first member, until it succeeds.
 fn run_script(heading: &str, cluster: &Cluster, directory: &Path) {
     let (_, section) = MANUAL.split_once(heading).expect("the heading");
     let (_, script) = section.split_once("```sh\n").expect("a script");
@@ -52,8 +58,16 @@ fn run_script(heading: &str, cluster: &Cluster, directory: &Path) {
     shell.args(["-c", script]).current_dir(directory).env_clear().env("HOSTS", "a b c");
     shell.env("PATH", format!("{}:{}:{path}", directory.display(), binaries.display()));
 
-    let ended = run(shell.env("CHITCHAT_ADMIN_SOCKET", directory.join("hosts/a/socket")));
-    assert!(ended.code == Some(0) && !ended.err.contains("warning"), "{ended:?}");
+    shell.env("CHITCHAT_ADMIN_SOCKET", directory.join("hosts/a/socket")).stdin(Stdio::null());
+
+    for failures in 0..10 {
+        let ended = run(&mut shell);
+        assert!(!ended.err.contains("warning") && !ended.err.contains("error"), "{ended:?}");
+        if ended.code == Some(0) {
+            return assert!(failures >= 4, "each step was interrupted");
+        }
+    }
+    panic!("the script never finishes");
 }
 
 fn only_id(member: &Member) -> String {
@@ -84,7 +98,7 @@ fn assert_rotated(mut cluster: Cluster, old_id: &str) {
 }
 
 #[test]
-fn the_script_rotates_a_secret_without_a_warning_or_a_lost_member() {
+fn the_script_rotates_a_secret_despite_interruptions_without_a_warning_or_a_lost_member() {
     if lacks("jq") {
         return;
     }
@@ -102,8 +116,8 @@ fn the_script_rotates_a_secret_without_a_warning_or_a_lost_member() {
 }
 
 #[test]
-fn the_script_replaces_a_ca_without_a_warning_or_a_lost_member() {
-    if lacks("jq") {
+fn the_script_replaces_a_ca_despite_interruptions_without_a_warning_or_a_lost_member() {
+    if lacks("openssl") {
         return;
     }
 
