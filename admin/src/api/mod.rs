@@ -184,6 +184,8 @@ pub enum StatusCause {
     PortClosed,
     /// Its heartbeats have stopped arriving.
     Silent,
+    /// It runs, but one of the two members rejects the other's secret or certificate.
+    Rejected,
     /// Another process has the same node id.
     Duplicate,
     /// A cause unknown to this version of the library.
@@ -292,7 +294,7 @@ pub enum WatchEvent {
     SnapshotEnd,
     /// A member joined or restarted. Includes its keys.
     Joined(Node),
-    /// A member's status changed.
+    /// A member's status changed. With `monitor=true`, it is repeated to keep the reason up to date.
     Status {
         /// The member.
         node_id: String,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use chitchat::__internal::{has_untrusted_member_at, restart_on_panic};
 use chitchat::protocol::message::Rejection;
 use chitchat::transport::{Report, UnreachableReason};
-use chitchat::{ChitchatHandle, Notice, NoticeStream, OperatorNotice};
+use chitchat::{ChitchatHandle, NodeState, Notice, NoticeStream, OperatorNotice};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
@@ -162,10 +162,23 @@ impl Rejections {
                 Peer::Member(node_id) => snapshot.node(node_id),
                 Peer::At(addr) => snapshot.nodes().find(|it| it.advertise_addrs().contains(addr)),
             };
-            let verb = if *cause == Cause::ByPeer { "rejects this node" } else { "rejected" };
-            Some((member?.id().node_id.to_string(), format!("{verb} at {details}")))
+            Some((member?.id().node_id.to_string(), in_words(*cause, details)))
         };
         self.current().iter().filter_map(describe).collect()
+    }
+
+    /// Why handshakes with a member have failed during its `silence`, if they have.
+    pub(crate) fn of_member(&self, state: &NodeState, silence: Duration) -> Option<String> {
+        let addrs = state.advertise_addrs().iter().copied().map(Peer::At);
+        let peers = addrs.chain([Peer::Member(state.id().node_id.as_str().into())]);
+        let causes = [Cause::ByPeer, Cause::UntrustedPeer];
+        let subjects = peers.flat_map(|peer| causes.map(|cause| (cause, Some(peer.clone()))));
+
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = subjects.filter_map(|subject| last.get_key_value(&subject));
+        let current = found.filter(|(_, (at, _))| at.elapsed() < LIFETIME.min(silence));
+        let ((cause, _), (_, details)) = current.max_by_key(|(subject, _)| *subject)?;
+        Some(in_words(*cause, details))
     }
 
     fn was_heard_within(&self, peer: &Peer, time: Duration) -> bool {
@@ -179,6 +192,12 @@ impl Rejections {
             }),
         }
     }
+}
+
+/// Describes a rejection, with the member as its subject.
+fn in_words(cause: Cause, details: &str) -> String {
+    let verb = if cause == Cause::ByPeer { "rejects this node" } else { "rejected" };
+    format!("{verb} at {details}")
 }
 
 async fn record_all(weak: Weak<Rejections>, notices: Arc<AsyncMutex<NoticeStream>>) {

@@ -1,5 +1,6 @@
 //! The table of routes, their handlers, and what those share.
 
+mod absence;
 mod broadcasts;
 mod control;
 mod json_parts;

@@ -10,7 +10,7 @@ use chitchat::{ClusterStateSnapshot, Event, NodeState, NodeStatus, OperatorNotic
 use tokio::time::{Instant, sleep_until};
 
 use crate::api::{Health, Level, TimelineEntry, Traffic, WatchEvent};
-use crate::routes::view::{Brief, View, reason};
+use crate::routes::view::{Brief, View};
 use crate::routes::{notice, transfers};
 
 /// How often clients get new figures.
@@ -280,13 +280,11 @@ fn entries(
                 (id, Level::Good, text.unwrap_or_else(|| "alive again".to_owned()))
             }
             Event::Failed { id } => {
-                let state = after.node(&id.node_id)?;
-                let reason = reason(state, view.health_of(state)).unwrap_or_default();
+                let reason = view.absence_of(after.node(&id.node_id)?)?.reason;
                 (id, Level::Bad, format!("dead: {reason}"))
             }
             Event::Duplicate { id } => {
-                let reason = reason(after.node(&id.node_id)?, None).unwrap_or_default();
-                (id, Level::Bad, reason)
+                (id, Level::Bad, view.absence_of(after.node(&id.node_id)?)?.reason)
             }
             Event::AddressesChanged { id, addrs } => {
                 let addrs: Vec<String> = addrs.iter().map(ToString::to_string).collect();

@@ -12,9 +12,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::access::Access;
-use crate::api::{self, Status, StatusCause};
+use crate::api::{self, Status};
 use crate::error_response::{ErrorResponse, NOT_CAUGHT_UP};
 use crate::health::{Checkup, listed};
+use crate::routes::absence::Absence;
 use crate::routes::json_parts::{self, Parts};
 use crate::routes::monitor::Records;
 use crate::routes::query::KeyFilter;
@@ -94,6 +95,11 @@ impl View {
         self.node.node_health(&*state.id().node_id).ok().flatten()
     }
 
+    /// Why a member is not alive.
+    pub(crate) fn absence_of(&self, state: &NodeState) -> Option<Absence> {
+        Absence::of(self, state, self.health_of(state))
+    }
+
     /// The JSON of what `wrap` makes of a member. Only a client with full access keeps the state in
     /// memory while it reads; others keep only the values that they see.
     pub(crate) fn describe<T: Serialize>(
@@ -121,13 +127,15 @@ impl View {
             Some(health) => health.gossip_interval,
             None => self.node.snapshot().is_self(id).then(|| self.node.gossip_interval()),
         };
+        let (cause, reason) = Absence::fields(Absence::of(self, state, health));
+
         api::Node {
             node_id: id.node_id.to_string(),
             generation_id: id.generation_id,
             status: state.status().into(),
             since: state.status_since(),
-            reason: reason(state, health),
-            cause: cause(state, health),
+            reason,
+            cause,
             addrs: state.advertise_addrs().to_vec(),
             transport: None,
             certificate: certificate(state),
@@ -153,50 +161,6 @@ pub(crate) fn certificate(state: &NodeState) -> Option<api::Certificate> {
         trusted_cas: certificate.trust_anchors,
         issuer: certificate.issuer,
     })
-}
-
-/// Why a member is not alive.
-pub(crate) fn cause(state: &NodeState, health: Option<NodeHealth>) -> Option<StatusCause> {
-    let has_left = health.is_some_and(|health| health.has_left);
-    let is_port_closed = health.is_some_and(|health| health.port_closed);
-    match state.status() {
-        NodeStatus::Left => Some(StatusCause::Left),
-        NodeStatus::ScheduledForDeletion if has_left => Some(StatusCause::Left),
-        NodeStatus::Dead | NodeStatus::ScheduledForDeletion if is_port_closed => {
-            Some(StatusCause::PortClosed)
-        }
-        NodeStatus::Dead | NodeStatus::ScheduledForDeletion => Some(StatusCause::Silent),
-        NodeStatus::Duplicate => Some(StatusCause::Duplicate),
-        _ => None,
-    }
-}
-
-/// The [`cause`] in words.
-pub(crate) fn reason(state: &NodeState, health: Option<NodeHealth>) -> Option<String> {
-    match cause(state, health)? {
-        StatusCause::Left => Some("left gracefully".to_owned()),
-        StatusCause::PortClosed => Some("its port is closed".to_owned()),
-        StatusCause::Silent => Some(health.map_or_else(
-            || "heartbeat timeout".to_owned(),
-            |health| {
-                let since = state.status_since().elapsed().unwrap_or_default();
-                // The silence when it was marked dead.
-                let silence = health.silence.saturating_sub(since);
-                let tolerated = health.tolerated_silence;
-                // If this node marked it dead, the silence was at least the tolerated one. The
-                // margin is for the time between two reads.
-                if silence < tolerated / 2 {
-                    return "silent since before this node discovered it".to_owned();
-                }
-                format!("no heartbeat within the {} tolerated", Brief(tolerated))
-            },
-        )),
-        StatusCause::Duplicate => Some(
-            "duplicate node id: this process has stopped gossiping; give every node a unique id"
-                .to_owned(),
-        ),
-        StatusCause::Other => None,
-    }
 }
 
 pub(crate) fn milliseconds(time: Duration) -> u64 {

@@ -5,6 +5,7 @@
 //! intermediate changes, and costs only one snapshot, which shares its data with others. It must not
 //! keep that for long, because all that has been replaced since stays in memory, hidden keys too.
 
+use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
 use chitchat::protocol::diff_prefix;
-use chitchat::{ChitchatId, ClusterStateSnapshot, Event};
+use chitchat::{ChitchatId, ClusterStateSnapshot, Event, NodeId, NodeState, NodeStatus};
 use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -24,10 +25,11 @@ use tokio::time::timeout;
 
 use crate::api::WatchEvent;
 use crate::error_response::ErrorResponse;
+use crate::routes::absence::Absence;
 use crate::routes::json_parts::{Parts, concat, string, text, whole};
 use crate::routes::monitor::{Position, Records};
 use crate::routes::query::{KeyFilter, Parameters};
-use crate::routes::view::{View, cause, certificate, reason};
+use crate::routes::view::{View, certificate};
 
 /// Maximum number of queued events per client.
 const QUEUE_LEN: usize = 16;
@@ -114,6 +116,9 @@ async fn next_records(
     Some(records.borrow_and_update().read(position))
 }
 
+/// Why each member was not alive when a client was last told.
+type Deaths = BTreeMap<NodeId, Absence>;
+
 /// The client or the node is gone.
 struct Gone;
 
@@ -137,6 +142,10 @@ impl Watcher {
         let mut changes = self.view.node.watcher();
         let mut records = self.monitor.then(|| self.view.records.subscribe());
         let mut sent = changes.current();
+        let mut deaths = Deaths::new();
+        if self.monitor {
+            self.changed_causes(&sent, &mut deaths);
+        }
         self.send_snapshot(&sent).await?;
 
         let mut position = Position::default();
@@ -160,10 +169,27 @@ impl Watcher {
                     self.send_batch(events, &sent).await?;
                 }
                 Some(events) = next_records(records.as_mut(), &mut position) => {
-                    self.send(events.into_iter().map(|event| whole(&event))).await?;
+                    let causes = self.changed_causes(&sent, &mut deaths);
+                    self.send(events.into_iter().chain(causes).map(|event| whole(&event))).await?;
                 }
             }
         }
+    }
+
+    /// Returns the status of each dead member whose cause differs from that in `deaths`, and updates
+    /// those. A member can start or stop being rejected without any change of the snapshot.
+    fn changed_causes(&self, sent: &ClusterStateSnapshot, deaths: &mut Deaths) -> Vec<WatchEvent> {
+        let before = std::mem::take(deaths);
+        let mut events = Vec::new();
+        for state in sent.nodes().filter(|state| state.status() != NodeStatus::Alive) {
+            let Some(absence) = self.view.absence_of(state) else { continue };
+            let node_id = &state.id().node_id;
+            if before.get(node_id) != Some(&absence) {
+                events.push(status(state, Some(absence.clone())));
+            }
+            deaths.insert(node_id.clone(), absence);
+        }
+        events
     }
 
     async fn send(&self, events: impl IntoIterator<Item = Parts>) -> Result<(), Gone> {
@@ -240,18 +266,22 @@ impl Watcher {
             | Event::Duplicate { id }
             | Event::ScheduledForDeletion { id } => {
                 let state = after.node(&id.node_id)?;
-                let health = self.view.health_of(state);
-                WatchEvent::Status {
-                    node_id: node_id(id.clone()),
-                    status: state.status().into(),
-                    since: state.status_since(),
-                    reason: reason(state, health),
-                    cause: cause(state, health),
-                }
+                status(state, self.view.absence_of(state))
             }
             _ => return None,
         };
         Some(whole(&described))
+    }
+}
+
+fn status(state: &NodeState, absence: Option<Absence>) -> WatchEvent {
+    let (cause, reason) = Absence::fields(absence);
+    WatchEvent::Status {
+        node_id: state.id().node_id.to_string(),
+        status: state.status().into(),
+        since: state.status_since(),
+        reason,
+        cause,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use chitchat::Stats;
 use chitchat_admin::__internal::MAX_VALUE_LEN;
-use chitchat_admin::api::{Health, Node, NodeCondition, Nodes, Status};
+use chitchat_admin::api::{Health, Node, NodeCondition, Nodes, Status, StatusCause};
 use clap::Args;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -145,7 +145,7 @@ async fn follow(client: &Client, path: &str) -> Result<(), Failure> {
 /// Sort key: the most urgent nodes first.
 fn urgency(node: &Node) -> u8 {
     match node.status {
-        Status::Dead | Status::Duplicate => 0,
+        _ if node.cause.is_some_and(|cause| cause != StatusCause::Left) => 0,
         Status::Alive if node.health.is_some_and(|health| is_silent(&health)) => 1,
         Status::Alive => 2,
         _ => 3,
@@ -163,6 +163,9 @@ fn status(node: &Node) -> (Style, &'static str) {
     match node.status {
         Status::Alive if urgency(node) == 1 => (Style::Warning, "alive (silent)"),
         Status::Alive => (Style::Good, "alive"),
+        Status::Dead if node.cause == Some(StatusCause::Rejected) => {
+            (Style::Bad, "dead (rejected)")
+        }
         Status::Dead => (Style::Bad, "dead"),
         Status::Left => (Style::Dim, "left"),
         Status::Duplicate => (Style::Bad, "duplicate"),

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use chitchat::__internal::stall_remedy;
 use chitchat::Stats;
 use chitchat_admin::__internal::format_duration;
-use chitchat_admin::api::{Node, Nodes, ProblemKind, Status, Transfer};
+use chitchat_admin::api::{Node, Nodes, ProblemKind, Status, StatusCause, Transfer};
 
 use super::{Findings, Level, views};
 use crate::client::Client;
@@ -146,7 +146,11 @@ fn examine_intervals(own_ms: u64, nodes: &Nodes, findings: &mut Findings) {
 fn examine_dead(nodes: &Nodes, problems: &[ProblemKind], findings: &mut Findings) {
     use ProblemKind::{Clock, Isolated, Rejected};
 
-    let dead: Vec<&Node> = nodes.nodes.iter().filter(|node| node.status == Status::Dead).collect();
+    let has_failed = |node: &&Node| {
+        matches!(node.status, Status::Dead | Status::ScheduledForDeletion)
+            && node.cause != Some(StatusCause::Left)
+    };
+    let dead: Vec<&Node> = nodes.nodes.iter().filter(has_failed).collect();
     // If a node has lost all of several peers, they are probably well, and must not be forgotten.
     if dead.len() > 1 && problems.iter().any(|kind| matches!(kind, Isolated | Rejected | Clock)) {
         return;
@@ -154,12 +158,21 @@ fn examine_dead(nodes: &Nodes, problems: &[ProblemKind], findings: &mut Findings
 
     for node in dead.iter().take(MAX_LISTED) {
         let id = &node.node_id;
-        let since = brief(node.since.elapsed().unwrap_or_default());
+        let dead_for = match node.health {
+            // Its `since` is the time of that status, and not of its death.
+            Some(health) if node.status != Status::Dead => Duration::from_millis(health.silence_ms),
+            _ => node.since.elapsed().unwrap_or_default(),
+        };
         let reason = node.reason.as_deref().unwrap_or("no heartbeat");
-        let text = format!(
-            "node {id:?} has been dead for {since} ({reason}); restart it, or remove it with \
-             `chitchat forget {id}`"
-        );
+        let remedy = match node.cause {
+            Some(StatusCause::Rejected) => {
+                "compare the secrets or certificates of both nodes".into()
+            }
+            _ => format!("restart it, or remove it with `chitchat forget {id}`"),
+        };
+
+        let text =
+            format!("node {id:?} has been dead for {} ({reason}); {remedy}", brief(dead_for));
         findings.add(Level::Warning, "members", text);
     }
     if dead.len() > MAX_LISTED {

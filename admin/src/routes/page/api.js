@@ -9,7 +9,7 @@
  * @property {Status} status
  * @property {string} since
  * @property {string} [reason]
- * @property {'left' | 'port_closed' | 'silent' | 'duplicate'} [cause]
+ * @property {'left' | 'port_closed' | 'silent' | 'rejected' | 'duplicate'} [cause]
  * @property {string[]} addrs
  * @property {string} [transport]
  * @property {Certificate} [certificate]

@@ -32,8 +32,6 @@ export let nodes = new Map();
 let incoming = new Map();
 /** @type {Map<string, Health>} Nodes that are silent for more than half of what is tolerated. */
 export let silent = new Map();
-/** @type {Map<string, string>} Why the handshakes with these nodes fail. */
-export let rejectionOf = new Map();
 /** @type {TimelineEntry[]} Newest first. */
 export let timeline = [];
 /** When the server began to record events. */
@@ -144,7 +142,6 @@ const UPDATES = {
   timeline: addToTimeline,
   vitals(event) {
     silent = new Map(Object.entries(event.silent));
-    rejectionOf = new Map(Object.entries(event.rejections ?? {}));
     clockOffset = Date.parse(event.traffic.at) - Date.now();
     rejected = event.traffic.rejected;
     transfers = event.traffic.transfers ?? [];

@@ -1,7 +1,7 @@
 // One node in the list.
 
 /** @import { ClusterNode } from './cluster.js' */
-import { fraction, onTcp, RANKS, rejectionOf, self, silent, stateOf } from './cluster.js';
+import { fraction, onTcp, RANKS, self, silent, stateOf } from './cluster.js';
 import { openDetails } from './details.js';
 import { make } from './dom.js';
 import { keysForRow, showKeys } from './keys.js';
@@ -103,6 +103,6 @@ function heartbeatText(node) {
   if (node.node_id === self) return '';
   if (state === 'alive') return 'on time';
   if (state !== 'dead') return '';
-  if (rejectionOf.has(node.node_id)) return 'rejected';
+  if (node.cause === 'rejected') return 'rejected';
   return node.cause === 'port_closed' ? 'port closed' : 'overdue';
 }

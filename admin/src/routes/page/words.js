@@ -2,7 +2,7 @@
 
 /** @import { Certificate, Transfer } from './api.js' */
 /** @import { ClusterNode } from './cluster.js' */
-import { now, rejectionOf, stateOf, stateSince } from './cluster.js';
+import { now, stateOf, stateSince } from './cluster.js';
 
 /** @param {number} milliseconds */
 export const inSeconds = milliseconds => (milliseconds / 1000).toFixed(1);
@@ -28,14 +28,10 @@ export function statusText(node) {
 }
 
 /**
- * Why a node has failed, if it has. A rejection shows that it runs again, whatever ended it before.
+ * Why a node has failed, if it has.
  * @param {ClusterNode} node
  */
-export function causeOf(node) {
-  const state = stateOf(node);
-  if (state === 'dead') return rejectionOf.get(node.node_id) ?? node.reason;
-  return state === 'left' ? undefined : node.reason;
-}
+export const causeOf = node => (stateOf(node) === 'left' ? undefined : node.reason);
 
 /**
  * @param {string} value
