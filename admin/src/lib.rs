@@ -65,6 +65,11 @@ pub mod __internal {
     pub fn flush(admin: &crate::Admin) {
         admin.0.writer.wait_for_removals();
     }
+
+    /// States why the files of the node's credentials cannot be used, or that they can.
+    pub fn set_credentials_fault(admin: &crate::Admin, fault: Option<String>) {
+        admin.0.set_credentials_fault(fault);
+    }
 }
 
 /// Read-only routes that show the members, but no keys.

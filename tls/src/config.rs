@@ -450,6 +450,20 @@ impl ConfigInner {
     }
 }
 
+/// Checks whether a reload would succeed, without changing anything. Blocks while it reads the files.
+///
+/// # Errors
+///
+/// As for [`TlsConfig::reload`], except that a configuration without files is in order.
+pub fn check_files(config: &TlsConfig) -> Result<(), TlsError> {
+    let (inner, state) = (&config.inner, config.inner.state());
+    let contents = state.source.read()?;
+    if state.digest == contents.digest(inner.settings.suite.common.hash_provider) {
+        return Ok(());
+    }
+    inner.validate(&state, contents.parse()?, Switch::Now).map(drop)
+}
+
 fn log_file_warnings(source: &Source) {
     for warning in source.file_warnings() {
         tracing::warn!("{warning}");

@@ -93,6 +93,8 @@ pub enum ProblemKind {
     Expired,
     /// The writes of a live member keep arriving late.
     Stale,
+    /// The files of its secret or certificate have become unusable, so it could not restart.
+    Credentials,
     /// A kind unknown to this version of the library.
     #[serde(other)]
     Other,

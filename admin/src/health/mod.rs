@@ -1,16 +1,16 @@
 //! The one verdict on a node's condition.
 //!
 //! The readiness probe, watchers, replies to writes, the live page, and in the agent also `doctor`,
-//! the log and the service manager all read it, so that they cannot disagree. It is computed when
-//! it is asked for.
+//! `members`, `trust`, the log and the service manager all read it, so that they cannot disagree. It
+//! is computed when it is asked for.
 
 mod facts;
 pub(crate) mod rejections;
 mod verdict;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use chitchat::__internal::{join_stage, missing_stored_peers, reach_stage, stale_replicas};
@@ -19,6 +19,7 @@ use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
 
 use self::facts::Facts;
+use self::verdict::FileFaults;
 pub(crate) use self::verdict::listed;
 use crate::access::Access;
 use crate::api::{NodeCondition, ProblemKind};
@@ -35,6 +36,8 @@ pub(crate) struct Checkup {
     since: Instant,
     pub(crate) rejections: Arc<Rejections>,
     caught_up: AtomicBool,
+    /// Why the files of the node's credentials cannot be used, as the agent has reported it.
+    credentials_fault: Mutex<Option<String>>,
 }
 
 impl fmt::Debug for Checkup {
@@ -49,13 +52,25 @@ impl Checkup {
         let leases = Arc::new(Leases::new(node.clone(), store.clone()));
         let writer = Arc::new(Writer::new(node.clone(), Arc::clone(&leases), store.clone()));
         let caught_up = AtomicBool::new(false);
-        Checkup { node, leases, writer, store, since, rejections, caught_up }
+        let credentials_fault = Mutex::default();
+        Checkup { node, leases, writer, store, since, rejections, caught_up, credentials_fault }
     }
 
     pub(crate) fn condition(&self, access: &Access) -> NodeCondition {
-        let storage_fault = self.store.as_ref().and_then(|store| store.fault());
+        let faults = FileFaults {
+            storage: self.store.as_ref().and_then(|store| store.fault()),
+            credentials: self
+                .credentials_fault
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone(),
+        };
         let stale = stale_replicas(&self.node, verdict::MAX_NAMED);
-        Facts::gather(self).condition(access, &self.oversized(), &stale, storage_fault)
+        Facts::gather(self).condition(access, &self.oversized(), &stale, faults)
+    }
+
+    pub(crate) fn set_credentials_fault(&self, fault: Option<String>) {
+        *self.credentials_fault.lock().unwrap_or_else(PoisonError::into_inner) = fault;
     }
 
     /// See [`Facts::held_back`].

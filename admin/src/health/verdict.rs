@@ -17,6 +17,28 @@ use crate::health::rejections::Cause;
 /// Maximum number of nodes or seeds that are named.
 pub(super) const MAX_NAMED: usize = 5;
 
+/// The errors of the files that the node depends on. It keeps running without them.
+pub(super) struct FileFaults {
+    pub(super) storage: Option<String>,
+    pub(super) credentials: Option<String>,
+}
+
+impl FileFaults {
+    fn findings(self) -> impl Iterator<Item = Finding> {
+        let storage = self.storage.map(|fault| {
+            let reason = "the state folder cannot be written";
+            Finding::new(ProblemKind::Storage, reason, "check its space and permissions")
+                .details(fault)
+        });
+        let credentials = self.credentials.map(|fault| {
+            let reason = "this node's credential files are not usable";
+            let remedy = "correct them before the node restarts";
+            Finding::new(ProblemKind::Credentials, reason, remedy).details(fault)
+        });
+        storage.into_iter().chain(credentials).map(|finding| finding.blocks(false))
+    }
+}
+
 /// A problem, and whether it keeps the node from being ready.
 struct Finding {
     problem: Problem,
@@ -53,7 +75,7 @@ impl Facts<'_> {
         access: &Access,
         oversized: &[(NodeId, &str)],
         stale: &[StaleReplica],
-        storage_fault: Option<String>,
+        faults: FileFaults,
     ) -> NodeCondition {
         let mut findings = self.isolation();
 
@@ -69,12 +91,7 @@ impl Facts<'_> {
             findings.extend(self.expiry().map(|finding| finding.blocks(false)));
         }
         findings.extend(oversized.iter().take(MAX_NAMED).map(oversized_state));
-        if let Some(fault) = storage_fault {
-            let reason = "the state folder cannot be written";
-            let finding =
-                Finding::new(ProblemKind::Storage, reason, "check its space and permissions");
-            findings.push(finding.details(fault).blocks(false));
-        }
+        findings.extend(faults.findings());
         findings.extend(stale.iter().map(|replica| stale_replica(replica, access)));
 
         findings.sort_by_key(|finding| !finding.blocks);

@@ -1,20 +1,16 @@
 //! Tells the log and the service manager how the node is doing.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use chitchat::__internal::{run_blocking, warn_if_hung};
 use chitchat::ChitchatHandle;
 use chitchat_admin::api::{Level, NodeCondition, ProblemKind};
 use chitchat_admin::{Access, Admin};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::service;
 use crate::output::printable;
-use crate::state::Store;
 
 /// How long after its start the process counts as started at the latest. systemd waits 90 s.
 pub(super) const MAX_START: Duration = Duration::from_secs(75);
@@ -26,7 +22,6 @@ pub(super) struct Reporter {
     pub(super) node: ChitchatHandle,
     pub(super) admin: Admin,
     pub(super) access: Access,
-    pub(super) store: Option<Arc<Store>>,
     /// Why the last reload has failed, in whole or in part.
     pub(super) reload_error: watch::Receiver<Option<String>>,
 }
@@ -39,7 +34,6 @@ impl Reporter {
         let mut has_joined = false;
         let mut logged = BTreeSet::new();
         let mut last_status = String::new();
-        let mut probing = JoinSet::new();
 
         loop {
             let condition = self.admin.condition(&self.access);
@@ -58,17 +52,6 @@ impl Reporter {
                 let _ = started.send(());
             }
 
-            // Remove a finished probe, so that the next one can start.
-            probing.try_join_next();
-            if let Some(store) = self.store.clone()
-                && logged.contains(&ProblemKind::Storage)
-                && probing.is_empty()
-            {
-                // Without a write, nothing else would notice that the disk works again.
-                let probe = run_blocking(move || store.probe());
-                probing.spawn(warn_if_hung("checking the state folder", probe));
-            }
-
             tokio::select! {
                 () = sleep(if started.is_some() { STARTING_INTERVAL } else { INTERVAL }) => {}
                 Ok(_) = self.node.joined(), if !has_joined => has_joined = true,
@@ -80,8 +63,10 @@ impl Reporter {
 }
 
 fn cannot_join(condition: &NodeCondition) -> bool {
+    use ProblemKind::{Credentials, Limits, Storage};
+
     let mut faults = condition.problems.iter().filter(|problem| problem.level == Level::Bad);
-    faults.any(|fault| ![ProblemKind::Storage, ProblemKind::Limits].contains(&fault.kind))
+    faults.any(|fault| !matches!(fault.kind, Credentials | Limits | Storage))
 }
 
 /// Logs each kind of fault when it begins and when it ends. Returns the present ones.
@@ -91,6 +76,9 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
         let is_fault = match problem.kind {
             // To stop is no fault of an agent.
             ProblemKind::Stopped => false,
+            // Files that are replaced one by one do not match in between. The library logs it if
+            // that lasts.
+            ProblemKind::Credentials => false,
             // Unlike the other warnings, this is no part of a normal start.
             ProblemKind::Stale => true,
             _ => problem.level == Level::Bad,

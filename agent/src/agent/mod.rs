@@ -4,6 +4,7 @@ mod admin;
 mod check;
 mod condition;
 mod credentials;
+mod file_checks;
 mod handover;
 mod http;
 mod journal;
@@ -19,6 +20,7 @@ use std::path::PathBuf;
 
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use self::file_checks::FileChecks;
 pub(crate) use self::reload::Reloaded;
 pub(crate) use self::reload_route::RELOAD_PATH;
 use crate::config::{Config, Flags, LogFormat};

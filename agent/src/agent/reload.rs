@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::credentials::Credentials;
+use super::file_checks::FileChecks;
 use super::log::LogLevel;
 use crate::config::{Config, Flags, Part};
 use crate::output;
@@ -25,6 +26,7 @@ pub(super) struct Reloader {
     pub(super) admin: Admin,
     pub(super) log_level: LogLevel,
     pub(super) credentials: Credentials,
+    pub(super) file_checks: FileChecks,
     pub(super) stored: Option<Stored>,
     /// The configuration from startup, with the parts that reloads have applied since.
     pub(super) in_effect: watch::Sender<Arc<Config>>,
@@ -70,6 +72,7 @@ impl Reloader {
         log_warnings(&new);
 
         let of_credentials = self.apply_credentials(&old, &new);
+        self.file_checks.check_credentials();
         let of_seeds = self.apply_seeds(&new);
         let outcome = self.apply_keys(&old, &new).and(of_seeds).and(of_credentials);
         tracing::info!(complete = outcome.is_ok(), "configuration reloaded");

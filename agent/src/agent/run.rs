@@ -17,6 +17,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::admin::{Listeners, full_access};
 use super::condition::{MAX_START, Reporter};
 use super::credentials::Credentials;
+use super::file_checks::FileChecks;
 use super::handover::Handover;
 use super::log::Log;
 use super::progress::Progress;
@@ -125,13 +126,16 @@ pub(super) async fn run(
     let store = stored.as_ref().map(|stored| Arc::clone(&stored.store));
 
     let admin = Admin::new(node.clone(), store.clone().map(|store| store as _));
-    let doctor = doctor::router(
-        node.clone(),
-        credentials.tls(),
-        in_effect.subscribe(),
-        args.config.clone(),
-        args.flags.clone(),
-    );
+    let file_checks = FileChecks {
+        admin: admin.clone(),
+        in_effect: in_effect.subscribe(),
+        tls: credentials.tls(),
+        store,
+    };
+    tasks.spawn(file_checks.clone().run());
+
+    let doctor =
+        doctor::router(node.clone(), file_checks.clone(), args.config.clone(), args.flags.clone());
     let (reload, reload_requests) = reload_route::router(node.clone());
     let mut served = listeners.serve(&config.admin, &admin, doctor.merge(reload), remover.clone());
     // The node runs even if standard output is closed.
@@ -142,7 +146,6 @@ pub(super) async fn run(
         node: node.clone(),
         admin: admin.clone(),
         access: full_access(&config.admin),
-        store,
         reload_error: reload_error.subscribe(),
     };
     let (started, has_started) = oneshot::channel();
@@ -157,6 +160,7 @@ pub(super) async fn run(
         admin,
         log_level: log.level(),
         credentials,
+        file_checks,
         stored,
         in_effect,
     });

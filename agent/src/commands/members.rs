@@ -32,8 +32,9 @@ const STATUSES: [&str; 5] = ["alive", "dead", "left", "scheduled_for_deletion", 
 
 /// List the nodes of the cluster, or show one of them with all its keys.
 ///
-/// Until the agent has caught up with its cluster, the table shows the nodes that it has seen so far,
-/// with a note. A list in JSON, or a node that is missing, waits briefly instead, and then fails.
+/// The table comes with a warning for each problem of the agent. Until that has caught up with its
+/// cluster, the table shows the nodes that it has seen so far. A list in JSON, or a node that is
+/// missing, waits briefly instead, and then fails.
 #[derive(Args)]
 pub(crate) struct MembersArgs {
     /// Show only this node.
@@ -86,19 +87,23 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
         return follow(&client, &path).await;
     }
     let nodes: Nodes = client.get_members(&path, View::Partial).await?;
-    if let Some(note) = incompleteness(&client).await {
-        output::notice(&note);
-    }
+    notes(&client).await.iter().for_each(output::notice);
     output::lines(&list(nodes, families(&client).await))
 }
 
-/// A note, if the list may lack nodes.
-async fn incompleteness(client: &Client) -> Option<&'static str> {
-    let condition: NodeCondition = client.get("/v1/condition").await.ok()?;
-    let note = "note: this node has not caught up with its cluster, so others may be missing";
+/// The problems of the node whose view the list shows, and whether that may lack nodes.
+async fn notes(client: &Client) -> Vec<String> {
+    let Ok(condition) = client.get::<NodeCondition>("/v1/condition").await else {
+        return Vec::new();
+    };
+    let mut notes = Vec::from_iter(condition.problems.iter().map(|it| format!("warning: {it}")));
+
     // The nodes of a new cluster need a few intervals to rule out other members.
-    let is_healthy = condition.ready && condition.problems.is_empty();
-    (!condition.caught_up && !is_healthy).then_some(note)
+    if !condition.caught_up && !notes.is_empty() {
+        let note = "note: this node has not caught up with its cluster, so others may be missing";
+        notes.push(note.to_owned());
+    }
+    notes
 }
 
 /// Over which families the node is reached, if it listens on both.
@@ -127,7 +132,7 @@ async fn follow(client: &Client, path: &str) -> Result<(), Failure> {
         loop {
             let nodes: Nodes = client.get_members(path, View::Partial).await?;
             let mut lines = list(nodes, families(client).await);
-            lines.extend(incompleteness(client).await.map(str::to_owned));
+            lines.extend(notes(client).await.iter().map(|note| output::printable(note)));
             output::line(&format!("{CLEAR}{}", lines.join("\n")))?;
 
             sleep(PAUSE).await;

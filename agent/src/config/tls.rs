@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use chitchat::ChitchatConfig;
-use chitchat::tls::__internal::file_warnings;
+use chitchat::tls::__internal::{check_files, file_warnings};
 use chitchat::tls::{NodeTls, TlsConfig, TlsConfigBuilder, TlsError};
 use rustix::fs::Access;
 
@@ -105,6 +105,11 @@ impl TlsFiles {
     /// Replaces the credentials of a running node with these.
     pub(crate) fn reload(&self, tls: &TlsConfig) -> Result<(), TlsError> {
         tls.reconfigure(self.builder()).map_err(|error| self.explain(error))
+    }
+
+    /// Checks whether a running node could load its files as they are now.
+    pub(crate) fn recheck(&self, tls: &TlsConfig) -> Result<(), TlsError> {
+        check_files(tls).map_err(|error| self.explain(error))
     }
 
     /// Adds the details that the library does not have.

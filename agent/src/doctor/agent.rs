@@ -9,16 +9,18 @@ use axum::{Json, Router};
 use chitchat::__internal::lookup_troubles;
 use chitchat::ChitchatHandle;
 use chitchat::tls::TlsConfig;
-use tokio::sync::watch;
 
 use super::files::Examiner;
 use super::network::NodeFacts;
-use super::{Findings, Level, examine_seeds, examine_validity, fallback, files};
+use super::{Findings, Level, blocking, examine_seeds, examine_validity, fallback, files};
+use crate::agent::FileChecks;
 use crate::config::{Config, Flags};
 
 pub(super) const PATH: &str = "/v1/doctor";
 /// The subject of findings about changes that are not in effect.
 pub(super) const PENDING: &str = "pending";
+/// Precedes the problems that those changes would add.
+pub(super) const WITH_CHANGES: &str = "with the pending changes, ";
 /// The subject of findings about the credentials in use that their files do not reveal.
 pub(super) const CREDENTIALS: &str = "credentials";
 
@@ -26,8 +28,7 @@ pub(super) const CREDENTIALS: &str = "credentials";
 /// one that a reload would read.
 pub(crate) fn router(
     node: ChitchatHandle,
-    tls: Option<TlsConfig>,
-    in_effect: watch::Receiver<Arc<Config>>,
+    checks: FileChecks,
     file: Option<PathBuf>,
     flags: Flags,
 ) -> Router {
@@ -38,7 +39,7 @@ pub(crate) fn router(
         let mut findings = Findings::default();
         let load = move || Config::load(file.as_deref(), &flags);
         let loaded = files::read("configuration", load, &mut findings).await;
-        let running = Arc::clone(&in_effect.borrow());
+        let running = Arc::clone(&checks.in_effect.borrow());
         if let Some(loaded) = &loaded {
             let ids = (running.node.cluster_id(), running.node.node_id());
             examine_validity(loaded, Some(ids), &mut findings);
@@ -47,8 +48,9 @@ pub(crate) fn router(
         // `live_nodes` includes this node.
         let has_live_peer = node.snapshot().live_nodes().nth(1).is_some();
         let facts = NodeFacts { troubles: lookup_troubles(&node), has_live_peer };
-        files::examine(&running, Examiner::Agent, &mut findings).await;
-        examine_credentials(tls.as_ref(), &mut findings);
+        let examination = files::examine(&running, Examiner::Agent, &mut findings);
+        tokio::join!(examination, update_condition(&checks));
+        examine_credentials(checks.tls.as_ref(), &mut findings);
         examine_seeds(&running, &facts, &mut findings).await;
 
         if let Some(Ok(new)) = &loaded {
@@ -57,6 +59,16 @@ pub(crate) fn router(
         Json(findings.0)
     };
     Router::new().route(PATH, get(examine)).route(fallback::PATH, get(probe))
+}
+
+/// Makes the node's condition as recent as the findings, so that the live page agrees with them.
+async fn update_condition(checks: &FileChecks) {
+    let run = |check: fn(&FileChecks)| {
+        let checks = checks.clone();
+        blocking::run(move || check(&checks))
+    };
+    // If they hang, so does the examination of the same files, which reports that.
+    let _ = tokio::join!(run(FileChecks::check_credentials), run(FileChecks::check_state));
 }
 
 /// Adds the warnings that depend on the certificates of peers.
@@ -104,7 +116,7 @@ async fn examine_changes(
     for mut finding in future.0 {
         let is_new_problem = finding.level != Level::Good && !findings.0.contains(&finding);
         if is_new_problem {
-            finding.text.insert_str(0, "with the pending changes, ");
+            finding.text.insert_str(0, WITH_CHANGES);
             findings.0.push(finding);
         }
     }

@@ -111,7 +111,9 @@ impl Store {
 
     /// Finds out whether the directory can be written now, and updates the fault.
     pub(crate) fn probe(&self) -> io::Result<()> {
-        self.record_fault(self.with_database(&mut lock(&self.disk), Database::touch))
+        let touched = self.with_database(&mut lock(&self.disk), Database::touch);
+        // An open database hides that no file can be created.
+        self.record_fault(touched.and_then(|()| super::files::probe(self.location.shown())))
     }
 
     /// Records the owner, and prepares the directory if it exists.

@@ -1,0 +1,90 @@
+//! Keeps the node's condition up to date about the files that the agent depends on.
+//!
+//! Otherwise, a broken file would only show at the next write or restart.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chitchat::__internal::{run_blocking, warn_if_hung};
+use chitchat::tls::TlsConfig;
+use chitchat_admin::__internal::set_credentials_fault;
+use chitchat_admin::{Admin, KeyStore as _};
+use rustix::fs::{Access, access, statvfs};
+use rustix::process::geteuid;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::config::{Config, StateDir};
+use crate::state::Store;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The checks block, and may hang with their file system.
+#[derive(Clone)]
+pub(crate) struct FileChecks {
+    pub(super) admin: Admin,
+    pub(crate) in_effect: watch::Receiver<Arc<Config>>,
+    pub(crate) tls: Option<TlsConfig>,
+    pub(super) store: Option<Arc<Store>>,
+}
+
+impl FileChecks {
+    /// Repeats both checks, so that one that hangs does not delay the other.
+    pub(super) async fn run(self) {
+        let repeat = async |is_needed: bool, name, check: fn(&FileChecks)| {
+            if !is_needed {
+                return;
+            }
+            loop {
+                sleep(INTERVAL).await;
+                let checks = self.clone();
+                // Without a thread, the previous result stands.
+                let _ = warn_if_hung(name, run_blocking(move || check(&checks))).await;
+            }
+        };
+
+        tokio::join!(
+            repeat(self.tls.is_some(), "checking the credentials", FileChecks::check_credentials),
+            repeat(self.store.is_some(), "checking the state folder", FileChecks::check_state),
+        );
+    }
+
+    pub(crate) fn check_credentials(&self) {
+        let config = Arc::clone(&self.in_effect.borrow());
+        if let Some((files, tls)) = config.transport.tls().zip(self.tls.as_ref()) {
+            let fault = files.recheck(tls).err().map(|error| error.to_string());
+            set_credentials_fault(&self.admin, fault);
+        }
+    }
+
+    /// Tries a write only if that is likely to fail, so that an idle agent leaves its disk alone.
+    pub(crate) fn check_state(&self) {
+        let Some(store) = &self.store else { return };
+        let config = Arc::clone(&self.in_effect.borrow());
+
+        if store.fault().is_some() || directory_in_use(&config).is_some_and(seems_unwritable) {
+            // The store records the outcome.
+            let _ = store.probe();
+        }
+    }
+}
+
+/// An agent may well run without its default directory, unless it has created that.
+fn directory_in_use(config: &Config) -> Option<&Path> {
+    let is_own =
+        |path: &&Path| path.metadata().is_ok_and(|found| found.uid() == geteuid().as_raw());
+    match &config.state_dir {
+        StateDir::Configured(path) => Some(path),
+        StateDir::Default(path) => path.as_deref().filter(is_own),
+        StateDir::Off => None,
+    }
+}
+
+fn seems_unwritable(directory: &Path) -> bool {
+    // Some file systems report no size at all.
+    let is_full =
+        statvfs(directory).is_ok_and(|volume| volume.f_blocks > 0 && volume.f_bavail == 0);
+    is_full || access(directory, Access::WRITE_OK | Access::EXEC_OK).is_err()
+}
