@@ -470,18 +470,25 @@ fn log_file_warnings(source: &Source) {
     }
 }
 
+const UNCHANGED_MOUNT: &str = "credentials are unchanged, but a file that is mounted on its own \
+    keeps its content when the host replaces it; mount its directory instead";
+
 /// Logs that a reload has found nothing new, and names the files that may hide an update.
 fn log_unchanged(source: &Source) {
     let mounted = source.mounted_files();
     if mounted.is_empty() {
         tracing::info!("credentials are unchanged");
     } else {
-        tracing::warn!(
-            ?mounted,
-            "credentials are unchanged, but a file that is mounted on its own keeps its content \
-             when the host replaces it; mount its directory instead"
-        );
+        tracing::warn!(?mounted, "{UNCHANGED_MOUNT}");
     }
+}
+
+/// Returns the warning that a reload logs if it finds nothing new, if there is one.
+#[must_use]
+pub fn unchanged_warning(config: &TlsConfig) -> Option<String> {
+    let state = config.inner.state();
+    let mounted = state.source.mounted_files();
+    (!mounted.is_empty()).then(|| format!("{UNCHANGED_MOUNT}: {mounted:?}"))
 }
 
 /// Checks this node's certificate as peers will, in both roles, because a node dials and listens.

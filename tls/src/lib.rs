@@ -136,7 +136,7 @@ mod verify;
 #[doc(hidden)]
 pub mod __internal {
     pub use crate::builder::file_warnings;
-    pub use crate::config::check_files;
+    pub use crate::config::{check_files, unchanged_warning};
     pub use crate::credentials::ca_ancestors;
     #[cfg(feature = "__fuzzing")]
     pub use crate::fuzzing::{claimed_san, named_node, uri_sans};

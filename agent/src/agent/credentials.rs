@@ -1,5 +1,6 @@
 //! The agent's certificates and secrets: at the start, in `--check`, and after SIGHUP.
 
+use chitchat::tls::__internal::unchanged_warning;
 use chitchat::tls::{NodeTls, TlsConfig, TlsError};
 
 use crate::config::{Config, ConfigError, TlsFiles};
@@ -21,11 +22,24 @@ impl Credentials {
         self.0.clone()
     }
 
-    pub(super) fn reload(&self, files: Option<&TlsFiles>) -> Result<(), TlsError> {
-        match (&self.0, files) {
-            (Some(tls), Some(files)) => files.reload(tls),
-            _ => Ok(()),
+    /// Applies the credentials of `new`, and returns the warnings about them.
+    pub(super) fn reload(&self, running: &Config, new: &Config) -> Result<Vec<String>, TlsError> {
+        let files = running.credentials_after_reload(new);
+        let Some((tls, files)) = self.0.as_ref().zip(files) else { return Ok(Vec::new()) };
+
+        let previous_epoch = self.of_node(running).map(|node| node.current().epoch());
+        files.reload(tls)?;
+
+        let mut warnings = tls.warnings();
+        match tls.bind(running.node.cluster_id(), running.node.node_id()) {
+            // A reload tolerates that the node's unchanged certificate has expired or is revoked.
+            Err(error) => warnings.push(error.to_string()),
+            Ok(node) if Some(node.current().epoch()) == previous_epoch => {
+                warnings.extend(unchanged_warning(tls));
+            }
+            Ok(_) => {}
         }
+        Ok(warnings)
     }
 }
 

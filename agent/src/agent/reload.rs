@@ -44,6 +44,9 @@ pub(super) struct Stored {
 pub(crate) struct Reloaded {
     /// The changed settings that only a restart applies.
     pub(crate) awaiting_restart: Vec<String>,
+    /// About settings and credentials that are accepted, but probably not meant.
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Reloader {
@@ -78,7 +81,8 @@ impl Reloader {
         tracing::info!(complete = outcome.is_ok(), "configuration reloaded");
 
         let awaiting_restart = awaiting_restart.into_iter().map(str::to_owned).collect();
-        outcome.map(|()| Reloaded { awaiting_restart })
+        let warnings = [new.warnings, outcome?].concat();
+        Ok(Reloaded { awaiting_restart, warnings })
     }
 
     /// Records a part that was applied. One that has failed still differs at the next reload.
@@ -86,15 +90,14 @@ impl Reloader {
         self.in_effect.send_modify(|config| Arc::make_mut(config).adopt(part, new));
     }
 
-    fn apply_credentials(&self, old: &Config, new: &Config) -> Result<(), String> {
-        let files = old.credentials_after_reload(new);
-        if let Err(error) = self.credentials.reload(files.as_ref()) {
-            tracing::error!(%error, "the previous credentials stay in use");
-            return Err(error.to_string());
-        }
+    /// Returns the warnings about the credentials.
+    fn apply_credentials(&self, old: &Config, new: &Config) -> Result<Vec<String>, String> {
+        let report = |error: &_| tracing::error!(%error, "the previous credentials stay in use");
+        let reloaded = self.credentials.reload(old, new).inspect_err(report);
+        let warnings = reloaded.map_err(|error| error.to_string())?;
 
         self.record(Part::Credentials, new);
-        Ok(())
+        Ok(warnings)
     }
 
     fn apply_seeds(&self, new: &Config) -> Result<(), String> {

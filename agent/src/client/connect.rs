@@ -87,13 +87,17 @@ impl Target {
 
     /// Returns this target, or the agent at `socket` if none was given.
     pub(crate) fn or_socket(&self, socket: &Path) -> Target {
-        let is_named = self.socket.is_some() || self.url.is_some();
-        if is_named { self.clone() } else { Target::socket(socket.to_owned()) }
+        if self.is_named() { self.clone() } else { Target::socket(socket.to_owned()) }
+    }
+
+    /// Whether a flag or an environment variable names the node.
+    pub(crate) fn is_named(&self) -> bool {
+        self.socket.is_some() || self.url.is_some()
     }
 
     /// Fills in the socket from the agent's configuration file, if no node was named.
     pub(super) fn or_configured(&self) -> Target {
-        if self.socket.is_none() && self.url.is_none() {
+        if !self.is_named() {
             match configured_socket() {
                 Ok(socket) => return Target { socket, url: None },
                 Err(error) => {

@@ -46,12 +46,17 @@ pub(super) fn read(path: &Path) -> Result<Values, ConfigError> {
     Ok(values)
 }
 
-/// Finds a top-level string in a file that may have errors elsewhere.
+/// Finds a setting that is a string, in a file that may have errors elsewhere.
 pub(super) fn salvage(path: &Path, name: &str) -> Option<String> {
     let path = super::paths::expand_home(path);
     let text = if path.is_file() { read_text(&path).ok()? } else { PIPED.get()?.clone() };
     let (root, _errors) = DeTable::parse_recoverable(&text);
-    root.get_ref().get(name)?.get_ref().as_str().map(str::to_owned)
+
+    let (table, name) = match name.split_once('.') {
+        Some((table, name)) => (root.get_ref().get(table)?.get_ref().as_table()?, name),
+        None => (root.get_ref(), name),
+    };
+    table.get(name)?.get_ref().as_str().map(str::to_owned)
 }
 
 /// Reads UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it.

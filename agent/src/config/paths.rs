@@ -74,12 +74,27 @@ pub(crate) fn claim_socket_folder(socket: &Path) -> io::Result<()> {
     Err(io::Error::other("other users can modify its directory"))
 }
 
+/// The configuration file of this host's agent, as far as a command can tell.
+pub(crate) fn agent_file() -> Option<PathBuf> {
+    variable(CONFIG_VARIABLE).map(PathBuf::from).or_else(|| default_file().map(Path::to_owned))
+}
+
+/// The socket that a configuration file names, even if the file has errors elsewhere.
+pub(crate) fn socket_in(file: &Path) -> Result<Option<PathBuf>, ConfigError> {
+    const NAME: &str = "admin.socket";
+
+    file::read(file).map(|values| values.path(NAME)).or_else(|error| {
+        let socket = file::salvage(file, NAME).ok_or(error)?;
+        Ok(Some(expand_home(file).with_file_name("").join(expand_home(socket.as_ref()))))
+    })
+}
+
 /// The socket that the agent's configuration file names, for commands.
 pub(crate) fn configured_socket() -> Result<Option<PathBuf>, ConfigError> {
     if let Some(file) = variable(CONFIG_VARIABLE) {
-        return Ok(file::read(Path::new(&file))?.path("admin.socket"));
+        return socket_in(Path::new(&file));
     }
     // Often only the agent may read this file, and its flags may override it.
-    let values = default_file().and_then(|file| file::read(file).ok());
-    Ok(values.and_then(|values| values.path("admin.socket")).filter(|socket| socket.exists()))
+    let socket = default_file().and_then(|file| socket_in(file).ok()?);
+    Ok(socket.filter(|socket| socket.exists()))
 }

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 pub(crate) use agent::router;
 use network::NodeFacts;
+pub(crate) use network::has_listener;
 
 use crate::client::{Client, Target, View};
 use crate::config::paths::{DEFAULT_FILE, default_file};

@@ -115,18 +115,27 @@ fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// If no agent is running, checks whether one could listen on the configured addresses.
 pub(super) fn examine_ports(config: &Config, findings: &mut Findings) {
-    for addr in config.node.listen_addrs() {
-        let udp = || ("udp", UdpSocket::bind(addr).map(|_| ()));
-        let tcp = || ("tcp", TcpListener::bind(addr).map(|_| ()));
-        let results = match config.transport {
-            Transport::Auto(..) => vec![udp(), tcp()],
-            Transport::Quic(..) | Transport::Udp(_) => vec![udp()],
-            Transport::Tcp(_) | Transport::TcpTls(..) => vec![tcp()],
-        };
-        if let Some((protocol, Err(error))) = results.iter().find(|(_, bound)| bound.is_err()) {
-            findings.add(Level::Fault, "port", not_bound(*addr, protocol, error));
-        }
+    for (addr, protocol, error) in bind_errors(config) {
+        findings.add(Level::Fault, "port", not_bound(addr, protocol, &error));
     }
+}
+
+/// Whether a process, such as a running agent, listens on any of the configured addresses.
+pub(crate) fn has_listener(config: &Config) -> bool {
+    bind_errors(config).any(|(.., error)| error.kind() == ErrorKind::AddrInUse)
+}
+
+/// Tries to listen on each configured address, and returns its first error with the protocol.
+fn bind_errors(config: &Config) -> impl Iterator<Item = (SocketAddr, &'static str, io::Error)> {
+    config.node.listen_addrs().iter().filter_map(|&addr| {
+        let udp = || Some((addr, "udp", UdpSocket::bind(addr).err()?));
+        let tcp = || Some((addr, "tcp", TcpListener::bind(addr).err()?));
+        match config.transport {
+            Transport::Auto(..) => udp().or_else(tcp),
+            Transport::Quic(..) | Transport::Udp(_) => udp(),
+            Transport::Tcp(_) | Transport::TcpTls(..) => tcp(),
+        }
+    })
 }
 
 fn not_bound(addr: SocketAddr, protocol: &str, error: &io::Error) -> String {

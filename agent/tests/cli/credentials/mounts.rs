@@ -7,7 +7,7 @@ use std::process::Command;
 use chitchat::tls::generate_secret;
 use chitchat_test_support::process::output;
 
-use crate::process::{Running, run};
+use crate::process::{Running, chitchat, run};
 
 const CONFIG: &str = "cluster = 'test'\nnode = 'a'\nlisten = '127.0.0.1:0'\n\
                       admin.socket = 'admin.sock'\nsecret_file = 'volume/secret'";
@@ -52,6 +52,9 @@ fn a_reload_that_finds_nothing_new_names_a_file_that_is_mounted_on_its_own() {
 
     let line = agent.log_line("credentials are unchanged");
     assert!(line.contains("volume/secret") && line.contains("mount its directory"), "{line}");
+
+    let reloaded = run(chitchat(["reload", "--socket"]).arg(host.path().join("admin.sock")));
+    assert!(reloaded.err.contains("mount its directory"), "{reloaded:?}");
 }
 
 #[test]

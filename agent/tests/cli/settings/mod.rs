@@ -4,3 +4,4 @@ pub(crate) mod config;
 mod host_names;
 mod permissions;
 mod reload;
+mod reload_command;
