@@ -258,7 +258,8 @@ fn entries(
             Event::Joined { state } if before.node(&state.id().node_id).is_some() => {
                 (state.id(), Level::Good, "restarted".to_owned())
             }
-            // A large state takes a while to arrive, during which the node is not listed.
+            // A large state takes a while to arrive, during which the node is not listed. The
+            // page looks for this text, and for those that begin with "removed".
             Event::Removed { id, .. } if is_restarting(after, &id.node_id) => {
                 (id, Level::Good, "restarted".to_owned())
             }

@@ -44,6 +44,8 @@ export let rejected = {};
 export let transfers = [];
 /** @type {Problem[]} Of the node that serves this page, worst first. */
 export let problems = [];
+/** Until then, nodes may be missing. */
+export let caughtUp = true;
 /** Why the latest request for the problems failed. */
 export let conditionError = '';
 /** @type {Set<string>} Peers that the `auto` transport reaches over TCP. */
@@ -219,7 +221,7 @@ export async function refreshCondition(timeout) {
   try {
     const condition = await getJson('/v1/condition', timeout);
     if (!Array.isArray(condition?.problems)) throw new Error('unexpected response');
-    ({ problems } = condition);
+    ({ problems, caught_up: caughtUp } = condition);
     conditionError = '';
     return true;
   } catch (error) {

@@ -3,7 +3,7 @@
 /** @import { Certificate, Health } from './api.js' */
 /** @import { ClusterNode } from './cluster.js' */
 import { getJson, messageOf, STALLED_AFTER } from './api.js';
-import { connected, nodes, stateOf, timeline, toNode, watching } from './cluster.js';
+import { caughtUp, connected, nodes, stateOf, timeline, toNode, watching } from './cluster.js';
 import { byId, describe, keyed, make, paint, text } from './dom.js';
 import { matchingKeys } from './filter.js';
 import { select } from './list.js';
@@ -73,7 +73,7 @@ export function details() {
   const node = nodes.get(id);
   text(byId('details-name'), id);
   byId('details-mark').className = `mark ${node ? stateOf(node) : 'left'}`;
-  text(byId('details-state'), node ? statusAndReason(node) : 'removed');
+  text(byId('details-state'), node ? statusAndReason(node) : whyUnlisted(id));
   const error = connected ? node && opened.error : 'no connection';
   text(byId('details-error'), error ? `These details may be outdated (${error}).` : '');
 
@@ -91,6 +91,16 @@ export function details() {
   byId('keys-heading').hidden = !member;
   describe(byId('about'), member ? facts(member) : []);
   describe(byId('own-keys'), member ? keyLines(member) : [], renderValue);
+}
+
+/** @param {string} id */
+function whyUnlisted(id) {
+  if (!caughtUp) return 'not listed yet, because this node has not caught up with its cluster';
+
+  const lastChange = timeline.find(
+    entry => entry.node_id === id && /^(restarted|removed)/.test(entry.text),
+  );
+  return lastChange?.text === 'restarted' ? 'restarted: its state is on its way' : 'removed';
 }
 
 /** @param {ClusterNode} member */

@@ -44,6 +44,12 @@ export function matchesFilter(node) {
 }
 
 /**
+ * Whether a word of the filter is the node's whole name.
+ * @param {ClusterNode} node
+ */
+export const isNamed = node => searchWords.includes(node.node_id.toLowerCase());
+
+/**
  * The keys by which the filter has found a node, best match first.
  * @param {ClusterNode} node
  */

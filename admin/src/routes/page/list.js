@@ -4,7 +4,7 @@
 import { compare, nodes, stateOf } from './cluster.js';
 import { openDetails, panel } from './details.js';
 import { byId, paint, text } from './dom.js';
-import { matchesFilter, mayNeedHiddenKeys, setFilter } from './filter.js';
+import { isNamed, matchesFilter, mayNeedHiddenKeys, setFilter } from './filter.js';
 import { newRow, showRow } from './row.js';
 import { plural } from './words.js';
 
@@ -28,7 +28,7 @@ export function arrange() {
   order = [...nodes.values()].filter(
     node => (!only || stateOf(node) === only) && matchesFilter(node),
   );
-  order.sort(compare);
+  order.sort((a, b) => Number(isNamed(b)) - Number(isNamed(a)) || compare(a, b));
   const total = nodes.size;
   text(
     byId('shown'),

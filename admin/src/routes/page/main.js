@@ -45,7 +45,7 @@ const REACTIONS = {
   timeline: () => paint(showTimeline, details),
   vitals() {
     paint(arrange, headline, rejections, showTransfers, chart, trust, showTimeline);
-    refreshCondition().then(() => paint(headline));
+    refreshCondition().then(() => paint(headline, details));
     refreshStats().then(() => paint(rows, headline));
     refreshTrust().then(() => paint(trust));
     refreshDetails();
