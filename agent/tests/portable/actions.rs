@@ -118,7 +118,7 @@ async fn a_broadcast_stays_the_latest_write_when_its_sender_restarts(visit: &Vis
 async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
     visit.fill("#key", "indexer.task:otel-logs-v0_7:ingest-source:shard-17").await;
     visit.write("node-2", "ready").await;
-    visit.until_shown_by(&ALL, "node-2", "indexer.t…ard-17=ready").await;
+    visit.until_shown_by(&ALL, "node-2", "shard-17=ready").await;
     visit.until_text("#caption", "indexer.t…ard-17=ready").await;
     visit.fill("#key", "grpc_addr").await;
     visit.write("node-1", "10.42.17.3:7281").await;
@@ -131,6 +131,7 @@ async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
             element.getBoundingClientRect().right > element.parentNode.getBoundingClientRect().right;
         return [
             ...[...document.querySelectorAll('html, h3, input, button')].filter(overflows),
+            ...[...document.querySelectorAll(':is(.node-2, .node-6) bdi:first-child span:last-child')].filter(overflows),
             ...[...document.querySelectorAll(':is(.node-1, .node-2) bdi:first-child')].filter(sticksOut),
         ].map(element => element.id || element.textContent)";
     let caption_is_in_view = "return ['controls', 'node-6'].every(id => {
@@ -138,12 +139,16 @@ async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
         const { top, bottom } = document.getElementById('caption').getBoundingClientRect();
         return top >= 0 && bottom <= innerHeight;
     })";
-    for (width, height) in [(320, 568), (390, 844), (1_280, 810)] {
+    for (width, height) in [(320, 568), (390, 844), (1_100, 810), (1_280, 810)] {
         visit.show("light", width, height).await;
         visit.reduce_motion().await;
         assert_eq!(visit.run::<Vec<String>>(clipped).await, [""; 0], "at {width} pixels");
         assert!(visit.run::<bool>(caption_is_in_view).await, "at {width} pixels");
     }
+
+    let sticky_hovers = "return [...document.styleSheets[0].cssRules]
+        .map(rule => rule.selectorText ?? '').filter(selector => selector.includes(':hover'))";
+    assert_eq!(visit.run::<Vec<String>>(sticky_hovers).await, [""; 0], "on a touch screen");
 
     let dotted = "return document.querySelector('footer .swatch.dotted')?.parentNode.textContent";
     assert_eq!(visit.run::<serde_json::Value>(dotted).await, json!(" down"));
@@ -152,6 +157,10 @@ async fn names_keys_and_the_caption_can_be_read(visit: &Visit) {
 #[cfg(unix)]
 async fn the_caption_follows_the_command(visit: &Visit) {
     visit.fill("#key", "chitchat:broadcast/mine").await;
+    visit.click("#write button").await;
+    visit.until_text("#caption.bad", "reserved for broadcasts").await;
+    visit.send_keys("#key", "!").await;
+    visit.until_count("#caption.bad", 0).await;
     visit.click("#write button").await;
     visit.until_text("#caption.bad", "reserved for broadcasts").await;
     visit.demo.command(&["set", "after", "error"]);

@@ -3,7 +3,7 @@
 /** @import { ClusterNode, Condition, Entry, Member } from './overview.js' */
 import { add, byId, setAttribute, show } from './dom.js';
 import { addressesOf, isResponsive } from './overview.js';
-import { arrivalText, briefEntryText, entryText } from './words.js';
+import { arrivalText, entryParts, entryText } from './words.js';
 
 /**
  * A button keeps its place, and undoes its action while the node is in one of the `results`.
@@ -47,7 +47,10 @@ class Row {
     this.content.title = entries.map(entryText).join('\n');
     this.content.replaceChildren();
     for (const entry of entries) {
-      add(this.content, 'bdi', entry.delay_ms === null ? '' : 'written', briefEntryText(entry));
+      const { start, rest } = entryParts(entry);
+      const element = add(this.content, 'bdi', entry.delay_ms === null ? '' : 'written');
+      if (start) add(element, 'span', 'key-start', start);
+      add(element, 'span', '', rest);
     }
   }
 

@@ -4,7 +4,7 @@
 import { Card } from './cards.js';
 import { byId, show } from './dom.js';
 import { Graph } from './graph.js';
-import { latestWrite, writtenAt } from './overview.js';
+import { isResponsive, latestWrite, writtenAt } from './overview.js';
 import { caption, familiesText, protocolsText, verdict } from './words.js';
 
 /** The nodes measure all delays themselves, so this does not affect them. */
@@ -31,6 +31,7 @@ const captionLine = byId('caption', HTMLElement);
  * @property {string} [error]
  * @property {Condition} [before] the condition of the node that it is about
  * @property {number} [shownAtMs] the time of the first overview after it
+ * @property {string} [responsive] which nodes were responsive at that time
  */
 
 /** @type {Action} What the caption is about, unless something has been written since. */
@@ -86,6 +87,13 @@ async function act(subject, path, body) {
 function actOnNode(node, action) {
   return act(node, `actions/${node}/${action}`, {});
 }
+
+/** Call it when the cause of an error may have gone. */
+function dismissError() {
+  if (lastAction.error) lastAction = { subject: 'write' };
+}
+
+addEventListener('input', dismissError);
 
 /**
  * A double click, or a key that is held down, would repeat an action or undo it.
@@ -157,6 +165,7 @@ function createPicture(names) {
     cards: names.map(name => new Card(name, names, actOnNode)),
     graph: new Graph(names, name => {
       chosenNode.value = name;
+      dismissError();
     }),
   };
 }
@@ -183,6 +192,10 @@ function paint(overview, action) {
   const { text, tone } = verdict(overview);
   show(verdictLine, text, tone);
 
+  const responsive = nodes.map(isResponsive).join();
+  action.responsive ??= responsive;
+  if (action === lastAction && action.responsive !== responsive) dismissError();
+
   // Writes also come from the command, and from other tabs.
   action.shownAtMs ??= overview.now_ms;
   if (writtenAt(latest) > action.shownAtMs) {
@@ -200,6 +213,7 @@ async function poll() {
     const action = lastAction;
     const response = await request('overview');
     paint(await response.json(), action);
+    if (document.body.matches('.stale')) dismissError();
     document.body.classList.remove('stale');
     setTimeout(poll, POLL_INTERVAL_MS);
   } catch (error) {

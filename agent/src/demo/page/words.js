@@ -12,7 +12,7 @@ import {
 
 /** In characters, so that the caption fits its box. */
 const MAX_QUOTE_LENGTH = 48;
-/** A longer key loses its middle, so that its value stays in sight. In characters. */
+/** In the caption, a longer key loses its middle, so that its value stays in sight. In characters. */
 const LONG_KEY = { start: 9, end: 6 };
 /** From this many bytes on, a value shows as its first characters and its size. */
 const LARGE_VALUE = { bytes: 10_000, characters: 4 };
@@ -61,12 +61,23 @@ export function entryText(entry) {
 }
 
 /** @param {Entry} entry */
-export function briefEntryText(entry) {
+function briefEntryText(entry) {
   const letters = [...(entry.key ?? '')];
   if (letters.length <= LONG_KEY.start + 1 + LONG_KEY.end) return entryText(entry);
 
   const key = [...letters.slice(0, LONG_KEY.start), '…', ...letters.slice(-LONG_KEY.end)].join('');
   return entryText({ ...entry, key });
+}
+
+/**
+ * Splits an entry into the start of its key, which a card may cut, and the rest.
+ * @param {Entry} entry
+ */
+export function entryParts(entry) {
+  const letters = [...(entry.key ?? '')];
+  const isLong = letters.length > LONG_KEY.start + LONG_KEY.end;
+  const start = (isLong ? letters.slice(0, -LONG_KEY.end) : letters).join('');
+  return { start, rest: entryText(entry).slice(start.length) };
 }
 
 /** @param {Overview} overview */
