@@ -1,6 +1,7 @@
 //! How operators find out what is wrong: `doctor`, readiness, the log and error messages.
 
 mod advice;
+mod agreement;
 pub(crate) mod condition;
 pub(crate) mod doctor;
 mod fallback;
