@@ -42,8 +42,8 @@ pub trait KeyStore: Send + Sync {
     fn record_change(&self, _key: &str, _expiring: Option<(&str, Duration)>) {}
 
     /// The error, while the store is known not to work. It becomes a problem in the node's
-    /// [condition](crate::api::NodeCondition), and each group then has only one client's change.
-    /// Must not block.
+    /// [condition](crate::api::NodeCondition). If a group fails with a fault, each client's change is
+    /// first tried again on its own. Must not block.
     fn fault(&self) -> Option<String> {
         None
     }

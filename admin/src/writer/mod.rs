@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
-use std::{io, mem};
+use std::{io, iter, mem};
 
 use axum::http::StatusCode;
 use chitchat::__internal::run_blocking;
@@ -171,16 +171,31 @@ impl Writer {
     fn drain(&self) {
         let Some(store) = &self.store else { return };
         loop {
-            self.write_group(&**store);
+            let (count, error) = self.write_group(&**store, MAX_CHANGES);
+            let has_fault = error.is_some() && store.fault().is_some();
+            if has_fault && self.queue().is_divisible(count) {
+                self.write_separately(&**store, count);
+            } else {
+                self.queue().answer(count, error.as_ref());
+            }
+
             if self.queue().waiting.is_empty() {
                 return;
             }
         }
     }
 
-    fn write_group(&self, store: &dyn KeyStore) {
-        // On a full disk, a deletion must not fail together with a change that needs room.
-        let max_changes = if store.fault().is_some() { 1 } else { MAX_CHANGES };
+    /// Repeats the removals of a failed group, and then each of its `count` changes. On a full disk,
+    /// a deletion must not fail together with a change that needs room.
+    fn write_separately(&self, store: &dyn KeyStore, count: usize) {
+        for max_changes in iter::once(0).chain(iter::repeat_n(1, count)) {
+            let (count, error) = self.write_group(store, max_changes);
+            self.queue().answer(count, error.as_ref());
+        }
+    }
+
+    /// Returns how many changes the group has, which still have to be answered, and the store's error.
+    fn write_group(&self, store: &dyn KeyStore, max_changes: usize) -> (usize, Option<io::Error>) {
         let (outdated, group) = self.queue().take_group(max_changes);
 
         // The removals come first, because all earlier changes of their keys are refused.
@@ -197,11 +212,10 @@ impl Writer {
             stored.unwrap_or_else(|_| Err(io::Error::other("the key store has panicked")))
         };
 
-        let mut queue = self.queue();
         if stored.is_err() {
-            queue.outdated.extend(outdated);
+            self.queue().outdated.extend(outdated);
         }
-        queue.answer(group.len(), stored.err().as_ref());
+        (group.len(), stored.err())
     }
 
     /// Applies the stored changes to the node, and returns for each write whether it was accepted.
@@ -240,6 +254,12 @@ impl Queue {
         };
         let changes = self.waiting.iter().take(max_changes).map(unless_overtaken).collect();
         (mem::take(&mut self.outdated), changes)
+    }
+
+    /// Whether a failed group of `count` changes has several parts, and the node has seen none of them.
+    fn is_divisible(&self, count: usize) -> bool {
+        let parts = count + usize::from(!self.outdated.is_empty());
+        parts > 1 && self.waiting.iter().take(count).all(|waiting| waiting.answer.is_none())
     }
 
     /// Removes the oldest `count` changes, and answers their clients.

@@ -169,10 +169,20 @@ async fn while_the_store_has_a_fault_a_deletion_does_not_fail_with_other_changes
     setup.stall().await;
     *setup.store.fault.lock().expect("a lock") = Some("no room".to_owned());
     let [set, delete] = ["PUT /v1/keys/k 1", "DELETE /v1/keys/first"].map(|it| setup.send(it));
+    assert_eq!(setup.hold("stored").await, StatusCode::OK);
+    setup.commit();
 
-    setup.commit();
+    let parts = ["stored: Temporary", r#"k: Set("1")"#, "first: Delete"];
+    assert_eq!(setup.next_group().await, parts);
     setup.fail();
-    setup.commit();
+    for part in parts {
+        assert_eq!(setup.next_group().await, [part]);
+        if part.contains("Set") {
+            setup.fail();
+        } else {
+            setup.commit();
+        }
+    }
 
     assert_eq!([set.await, delete.await], [StatusCode::INSUFFICIENT_STORAGE, StatusCode::OK]);
 }
