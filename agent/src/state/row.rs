@@ -118,7 +118,15 @@ impl Edit {
     }
 
     pub(super) fn adds_value(&self) -> bool {
-        matches!(self, Edit::Put(Row { value: Some(_), .. }))
+        self.added_len().is_some()
+    }
+
+    /// The size of the key and value that it stores, if any.
+    pub(super) fn added_len(&self) -> Option<usize> {
+        match self {
+            Edit::Put(Row { key, value: Some(value), .. }) => Some(key.len() + value.len()),
+            _ => None,
+        }
     }
 }
 

@@ -137,13 +137,22 @@ impl Store {
     /// Updates the rows of keys with a time to live.
     pub(super) fn write_expiring(&self) -> io::Result<()> {
         let mut disk = lock(&self.disk);
-        let edits = lock(&self.index).expiring.edits();
+        let mut edits = lock(&self.index).expiring.edits();
 
-        // On a full disk, the removals must not fail together with the values.
-        let (values, removals): (Vec<_>, Vec<_>) = edits.into_iter().partition(Edit::adds_value);
-        for edits in [removals, values].iter().filter(|edits| !edits.is_empty()) {
-            self.write_in_background(&mut disk, edits)?;
-            lock(&self.index).record_edits(edits);
+        // On a full disk, removals and small values must not fail together with large ones.
+        edits.sort_by_key(Edit::added_len);
+        let (mut rest, mut max_count) = (edits.as_slice(), edits.len());
+        while !rest.is_empty() {
+            let (first, later) = rest.split_at(max_count.min(rest.len()));
+            let written = self.write_in_background(&mut disk, first);
+            if reserve::lacks_room(&written) && first.len() > 1 {
+                max_count = first.len() / 2;
+                continue;
+            }
+
+            written?;
+            lock(&self.index).record_edits(first);
+            rest = later;
         }
         Ok(())
     }

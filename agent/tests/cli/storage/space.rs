@@ -125,6 +125,21 @@ fn on_a_disk_that_another_program_keeps_full_keys_are_deleted_and_erased() {
 }
 
 #[test]
+fn on_a_full_disk_large_values_with_a_time_to_live_do_not_hold_back_small_ones() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut agent = volume.start();
+    agent.run(&["set", "kept", "1"]).success();
+    volume.fill();
+
+    let [a, b] = ["a", "b"].map(|key| format!("{key}={}", "x".repeat(60_000)));
+    agent.run(&["set", a.as_str(), b.as_str(), "drain=yes", "--ttl=1h"]).success();
+    agent.process.log_line("may not survive the restart");
+    drop(agent);
+
+    assert_eq!(volume.start().keys_of("a")["drain"], "yes");
+}
+
+#[test]
 fn steady_writes_do_not_fill_a_small_disk() {
     let Some(volume) = Volume::mount() else { return };
     let agent = volume.start();
