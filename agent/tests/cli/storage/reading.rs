@@ -1,5 +1,6 @@
 //! Reads of the database that fail, or that happen while an agent uses it.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 
@@ -79,9 +80,9 @@ fn the_check_invents_no_damage_while_the_database_changes() {
         let check = |_| {
             run(command(folder.path(), "a").arg("--check").arg("--state-dir").arg(state.path()))
         };
-        let checks = Vec::from_iter((0..quick_or_full(5, 30)).map(check));
-        is_done.store(true, Ordering::Relaxed);
-        checks
+        // Otherwise a panic would wait for the other thread forever.
+        let _done = DropGuard::new(&is_done, |is_done| is_done.store(true, Ordering::Relaxed));
+        Vec::from_iter((0..quick_or_full(5, 30)).map(check))
     });
 
     for checked in checks {
