@@ -17,12 +17,12 @@ use super::Failed;
 use crate::commands::child::{self, Reaper};
 use crate::platform;
 
-/// So many bytes at the end of standard error are kept.
+/// The number of bytes that are kept from the end of standard error.
 const TAIL_LEN: usize = 1 << 10;
 /// The most that a pipe can hold by default. The limit is for a daemon that keeps writing.
 const MAX_PIPE_LEN: u64 = 1 << 20;
 
-/// Leaves no process behind, even if it is cancelled.
+/// Kills the command's processes at its end, even if it is cancelled.
 pub(super) async fn check(script: &str, limit: Duration, reaper: &Reaper) -> Result<(), Failed> {
     let (shell, mut errors) =
         start(script).map_err(|error| Failed::other(format!("cannot run /bin/sh: {error}")))?;
