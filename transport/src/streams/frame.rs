@@ -1,6 +1,6 @@
 //! The frames that follow a stream's handshake (docs/internals/wire-format.md, "Streams").
 //!
-//! Frames give every carrier the same end, keep-alives and notice of a renewal. The means of TCP
+//! Frames give every carrier the same end, keep-alive and notice of a renewal. The means of TCP
 //! and QUIC would not pass through the proxies of a tunnel.
 
 /// The length of a header: the frame's type, and the length of its payload in three bytes.

@@ -87,7 +87,7 @@ fn a_server_that_curl_accepts_is_listed_and_its_password_is_not_printed() {
     {
         assert!(head.iter().any(|line| line == header), "{header}: {head:?}");
     }
-    let headers = "Folded: one\r\n two\r\nSpaced : out\r\nIn valid: name\r\n";
+    let headers = "Folded: one\r\n two\r\nSpaced : out\r\nNot valid: name\r\n";
     write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\n").expect("sent");
     until_held(&agent, "a", true);
 }
