@@ -15,6 +15,8 @@ pub(super) struct Index {
     pub(super) expiring: Expiring,
     /// The error of the last attempt to write.
     pub(super) fault: Option<String>,
+    /// Why the last probe could not create a file, which a write to the open database never tries.
+    pub(super) folder_fault: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -111,9 +111,17 @@ impl Store {
 
     /// Finds out whether the directory can be written now, and updates the fault.
     pub(crate) fn probe(&self) -> io::Result<()> {
-        let touched = self.with_database(&mut lock(&self.disk), Database::touch);
+        let mut disk = lock(&self.disk);
+        let touched = self.with_database(&mut disk, Database::touch);
+
         // An open database hides that no file can be created.
-        self.record_fault(touched.and_then(|()| super::files::probe(self.location.shown())))
+        let folder = self.location.shown();
+        let created = if touched.is_ok() { super::files::probe(folder) } else { Ok(()) };
+        let folder_fault = created.as_ref().err().map(|error| self.location.describe(error));
+
+        let outcome = self.record_fault(touched.and(created));
+        lock(&self.index).folder_fault = folder_fault;
+        outcome
     }
 
     /// Records the owner, and prepares the directory if it exists.
@@ -370,7 +378,8 @@ impl KeyStore for Store {
     }
 
     fn fault(&self) -> Option<String> {
-        lock(&self.index).fault.clone()
+        let index = lock(&self.index);
+        index.fault.clone().or_else(|| index.folder_fault.clone())
     }
 }
 

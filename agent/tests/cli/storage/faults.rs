@@ -200,6 +200,28 @@ fn a_storage_problem_is_logged_once_and_ends_without_another_write() {
 }
 
 #[test]
+fn writes_to_the_open_database_do_not_hide_an_unwritable_directory() {
+    let folder = crate::short_folder();
+    let state = folder.path().join("state");
+    fs::set_permissions(folder.path(), Permissions::from_mode(0o777)).expect("changed");
+    let mut command = without_privileges(command(folder.path(), "a").get_args());
+    command.args(["--transport=udp", "--admin-http=127.0.0.1:0", "--state-dir"]).arg(&state);
+    let agent = Agent::start_command(&mut command, folder);
+    let has_problem = || agent.get("/v1/condition").contains("the state folder cannot be written");
+    agent.run(&["set", "zone", "a"]).success();
+
+    fs::set_permissions(&state, Permissions::from_mode(0o555)).expect("changed");
+    assert_found(&doctor(&agent), &["fault state"]);
+    block_until("the problem is reported", has_problem);
+    agent.run(&["set", "zone", "b"]).success();
+    assert!(has_problem());
+
+    fs::set_permissions(&state, Permissions::from_mode(0o700)).expect("changed");
+    doctor(&agent);
+    block_until("the problem ends", || !has_problem());
+}
+
+#[test]
 fn a_read_only_directory_gives_its_keys_and_fails_writes() {
     for sample in ["0.2.0/state", "0.3.0/state"] {
         let (state, folder) = (crate::storage::stored::copy_of(sample), crate::short_folder());
