@@ -11,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::balancer::Balancer;
 use crate::events::Queue;
+use crate::salt::salted;
 use crate::streams::Stream;
 use crate::{Captured, Checker, Host, HostId, Links, LivenessChecker, SimCa, Traffic};
 
@@ -56,11 +57,11 @@ impl Sim {
     pub const CONNECTED: LinkLimits =
         LinkLimits::new(64 << 10, (1 << 20) + (64 << 10)).with_max_peers(Some(12));
 
-    /// Creates an empty cluster. The seed determines all randomness.
+    /// Creates an empty cluster. The seed and [the salt](salted) determine all randomness.
     pub fn new(seed: u64) -> Sim {
         Sim {
             seed,
-            rng: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(salted(seed)),
             now: Timestamp::from_millis(1_000_000),
             queue: Queue::default(),
             hosts: Vec::new(),

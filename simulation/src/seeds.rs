@@ -8,18 +8,13 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Runs only this seed.
 const REPLAY: &str = "CHITCHAT_SIM_SEED";
-/// Runs this number of fixed seeds.
+/// Runs this number of seeds.
 const COUNT: &str = "CHITCHAT_SIM_SEEDS";
-/// The first seed, together with the variable above.
-const FIRST: &str = "CHITCHAT_SIM_FIRST";
 /// If this is 1, as in `.ci/run`, tests run with all their seeds and at their full size.
 const ALL: &str = "CHITCHAT_ALL_SEEDS";
-/// If this is 1, as in `.ci/run daily`, sweeps run today's seeds instead of the fixed ones.
-const DAILY: &str = "CHITCHAT_DAILY_SEEDS";
 /// The number of nodes in simulations that do not define it.
 const NODES: &str = "CHITCHAT_SIM_NODES";
 
@@ -68,16 +63,9 @@ pub fn first_cases<T>(count: usize, cases: impl IntoIterator<Item = T>) -> impl 
 
 /// Returns `count` seeds in the full run, and a tenth of them, rounded up, otherwise.
 ///
-/// Unlike with [`for_seeds`], no environment variable replaces them with other seeds.
+/// Unlike with [`for_seeds`], no environment variable selects one of them, or adds more.
 pub fn fixed_seeds(count: u64) -> Range<u64> {
     0..quick_or_full(count.div_ceil(10), count)
-}
-
-/// Seeds that change every day, but are the same on all machines.
-fn seeds_of_today(count: u64) -> Range<u64> {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let first = since.as_secs() / 86_400 * 1_000_000;
-    first..first + count
 }
 
 /// The command that repeats a seed of the current test.
@@ -92,9 +80,7 @@ fn command(seed: u64) -> String {
 /// Runs a property for seeds from 0 to `count`, on all cores. Without `CHITCHAT_ALL_SEEDS=1`, runs
 /// a tenth of them. Panics with the failed seeds.
 ///
-/// `CHITCHAT_SIM_SEED=n` runs one seed. `CHITCHAT_SIM_SEEDS=n` changes the number of seeds, and
-/// `CHITCHAT_SIM_FIRST=n` the first one. `CHITCHAT_DAILY_SEEDS=1` runs `count` seeds that change
-/// every day.
+/// `CHITCHAT_SIM_SEED=n` runs one seed, and `CHITCHAT_SIM_SEEDS=n` changes the number of seeds.
 pub fn for_seeds(count: u64, property: impl Fn(u64) + Sync) {
     for_seeds_at_least(1, count, property);
 }
@@ -108,14 +94,7 @@ pub fn for_seeds_at_least(minimum: u64, count: u64, property: impl Fn(u64) + Syn
         property(seed);
         return;
     }
-    let seeds = match number_of(COUNT) {
-        Some(count) => {
-            let first = number_of(FIRST).unwrap_or_default();
-            first..first + count
-        }
-        None if number_of(DAILY) == Some(1) => seeds_of_today(count),
-        None => 0..fixed_seeds(count).end.max(minimum),
-    };
+    let seeds = 0..number_of(COUNT).unwrap_or_else(|| fixed_seeds(count).end.max(minimum));
     println!("seeds {seeds:?}");
     let seeds: Vec<u64> = seeds.collect();
     let failures = failures_of(&seeds, property);
@@ -188,12 +167,5 @@ mod tests {
     fn workers_have_the_name_of_their_test() {
         let test = std::thread::current();
         for_seeds(1, |_| assert_eq!(std::thread::current().name(), test.name()));
-    }
-
-    #[test]
-    fn the_seeds_of_today_are_no_fixed_ones() {
-        let today = seeds_of_today(25);
-        assert_eq!(today.end - today.start, 25);
-        assert!(today.start >= 1_000_000, "{today:?}");
     }
 }

@@ -11,6 +11,8 @@ pub use crate::connections::{code::alert_in_words, trust::RejectionSlot};
 pub use crate::failure_log::FailureLog;
 pub use crate::inbox::InboxGauge;
 pub use crate::lag::Lag;
+#[cfg(feature = "__test-hooks")]
+pub use crate::salt::salted;
 pub use crate::settings::check_settings;
 pub use crate::unwind::{catch_panic, panic_message};
 

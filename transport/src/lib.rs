@@ -81,6 +81,8 @@ mod lag;
 pub mod memory;
 mod platform;
 mod reports;
+#[cfg(feature = "__test-hooks")]
+mod salt;
 mod settings;
 mod small_mtu;
 mod stats;

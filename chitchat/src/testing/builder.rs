@@ -268,6 +268,9 @@ pub(super) fn addr_of(index: usize) -> SocketAddr {
 
 /// Derives a seed from three numbers with SplitMix64 (Steele, Lea, Flood 2014).
 pub(super) fn mix(seed: u64, a: u64, b: u64) -> u64 {
+    #[cfg(feature = "__test-hooks")]
+    let seed = chitchat_transport::__internal::salted(seed);
+
     [seed, a, b].into_iter().fold(0, |state: u64, number| {
         let z = (state ^ number).wrapping_add(0x9E37_79B9_7F4A_7C15);
         let z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -351,6 +351,9 @@ impl ChitchatConfigBuilder {
     /// Never use this in production, because peers could predict the node's nonces. By default, the
     /// seed comes from the operating system.
     pub fn random_seed(mut self, seed: u64) -> Self {
+        #[cfg(feature = "__test-hooks")]
+        let seed = chitchat_transport::__internal::salted(seed);
+
         self.random_seed = Some(seed);
         self
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chitchat_compat::transport::{ChannelTransport, RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat_compat::{ChitchatConfig, ChitchatEnvelope, ChitchatHandle};
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::quick_or_full;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -85,7 +86,7 @@ async fn a_large_state_passes_through_a_slow_socket_without_a_death() {
     const KEYS: usize = 2_000;
     let nodes = slow_cluster(3).await;
     // Random text, because messages are compressed.
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = StdRng::seed_from_u64(salted(1));
     let mut text = || (0..250).map(|_| rng.random_range('!'..='~')).collect::<String>();
     let written = tokio::time::Instant::now();
     nodes[0].native().set_many((0..KEYS).map(|key| (format!("key/{key}"), text()))).unwrap();

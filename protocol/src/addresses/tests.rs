@@ -12,6 +12,7 @@ use crate::liveness::Lag;
 use crate::liveness::Liveness;
 use crate::members::Contact;
 use crate::path::Path;
+use crate::salt::salted;
 
 const PUBLIC_SEED: &str = "192.0.2.9:7280";
 const VPN_SEED: &str = "100.64.0.9:7280";
@@ -122,7 +123,10 @@ impl Fixture {
         self.now = self.now + self.addresses.interval;
         let inputs = AddressInputs { seeds: &self.seeds, members: &self.members, now: self.now };
         self.addresses.review(inputs);
-        self.addresses.take_tests(inputs, &mut StdRng::seed_from_u64(1)).into_iter().collect()
+        self.addresses
+            .take_tests(inputs, &mut StdRng::seed_from_u64(salted(1)))
+            .into_iter()
+            .collect()
     }
 }
 

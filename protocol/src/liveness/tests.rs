@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::members::Members;
+use crate::salt::salted;
 use crate::time::Timestamp;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -337,7 +338,7 @@ fn about_128_of_a_thousand_nodes_probe_a_suspect() {
         };
         liveness
             .clone()
-            .judge(&members, &network, &mut StdRng::seed_from_u64(salt), now)
+            .judge(&members, &network, &mut StdRng::seed_from_u64(salted(salt)), now)
             .probes
             .len()
     };
@@ -367,7 +368,7 @@ fn time_until_dead_after(exchanges: &[(i64, u64)], network: &Reachability<'_>) -
 
     let mut members = Members::new(MemberHasher::new(1, u64::MAX));
     members.insert("peer".into(), liveness.new_member(Incarnation::default(), 1, millis(0), at(0)));
-    let mut rng = StdRng::seed_from_u64(0);
+    let mut rng = StdRng::seed_from_u64(salted(0));
 
     for silence in (0..60_000).step_by(10).map(millis) {
         liveness.find_suspects(&mut members, at(0) + silence);

@@ -134,6 +134,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::salt::salted;
 
     fn ids(range: std::ops::Range<u32>) -> Vec<NodeId> {
         range.map(|number| NodeId::from(format!("node-{number:03}"))).collect()
@@ -147,7 +148,7 @@ mod tests {
     fn the_set_has_its_size_and_changes_by_one_every_minute() {
         let all = ids(0..100);
         for seed in 0..20 {
-            let mut rng = StdRng::seed_from_u64(seed);
+            let mut rng = StdRng::seed_from_u64(salted(seed));
             let mut set = ActiveSet::default();
             let mut at = |seconds: u64| {
                 let now = Timestamp::ZERO + Duration::from_secs(seconds);
@@ -172,7 +173,7 @@ mod tests {
     #[test]
     fn all_members_have_changed_after_as_many_rotations() {
         let all = ids(0..100);
-        let mut rng = StdRng::seed_from_u64(1);
+        let mut rng = StdRng::seed_from_u64(salted(1));
         let mut set = ActiveSet::default();
         let first =
             names(&set.choose(all.iter().collect(), 8, all.len(), Timestamp::ZERO, &mut rng));
@@ -188,7 +189,7 @@ mod tests {
     #[test]
     fn dead_peers_lose_their_seats_until_they_return() {
         let all = ids(0..100);
-        let mut rng = StdRng::seed_from_u64(2);
+        let mut rng = StdRng::seed_from_u64(salted(2));
         let mut set = ActiveSet::default();
         let before =
             names(&set.choose(all.iter().collect(), 16, all.len(), Timestamp::ZERO, &mut rng));
@@ -206,7 +207,7 @@ mod tests {
     #[test]
     fn a_set_with_spare_seats_has_all_live_peers() {
         let all = ids(0..5);
-        let mut rng = StdRng::seed_from_u64(3);
+        let mut rng = StdRng::seed_from_u64(salted(3));
         let mut set = ActiveSet::default();
         for step in 0..10 {
             let now = Timestamp::ZERO + ACTIVE_SET_ROTATION * step;

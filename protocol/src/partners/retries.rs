@@ -56,6 +56,7 @@ mod tests {
     use rand::rngs::StdRng;
 
     use super::*;
+    use crate::salt::salted;
 
     const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -63,7 +64,7 @@ mod tests {
     fn tries<const N: usize>(silences: [u64; N], live_count: usize) -> [usize; N] {
         let gone: Vec<_> = silences.into_iter().map(Duration::from_secs).enumerate().collect();
         let mut retries = Retries::default();
-        let mut rng = StdRng::seed_from_u64(1);
+        let mut rng = StdRng::seed_from_u64(salted(1));
         let mut tries = [0; N];
         for _ in 0..6_000 {
             if let Some(peer) = retries.choose(&gone, live_count, INTERVAL, &mut rng) {

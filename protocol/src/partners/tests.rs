@@ -8,6 +8,7 @@ use super::*;
 use crate::digest::MemberHasher;
 use crate::id::Incarnation;
 use crate::liveness::{Liveness, Mode};
+use crate::salt::salted;
 
 const NOW: Timestamp = Timestamp::ZERO;
 
@@ -52,7 +53,7 @@ fn plan<'a>(
     partners.plan(
         network,
         RoundInputs { mode, catch_up_seed, seeds },
-        &mut StdRng::seed_from_u64(1),
+        &mut StdRng::seed_from_u64(salted(1)),
     )
 }
 

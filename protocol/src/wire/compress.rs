@@ -126,10 +126,11 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
+    use crate::salt::salted;
 
     #[test]
     fn a_prefix_extends_a_run_of_literals_of_any_length() {
-        let mut rng = StdRng::seed_from_u64(1);
+        let mut rng = StdRng::seed_from_u64(salted(1));
         let noise: Vec<u8> = (0..600).map(|_| rng.random()).collect();
 
         for literals in 0..noise.len() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chitchat_protocol::message::{Content, Message};
 use chitchat_protocol::wire::{DecodeLimits, Packet};
 use chitchat_protocol::{DeltaOp, Event, Timestamp};
-use chitchat_simulation::{Captured, HostId, Sim, text_of};
+use chitchat_simulation::{Captured, HostId, Sim, salted, text_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -82,7 +82,7 @@ pub(crate) fn measure(line: &str, seeds: &[u64]) -> Row {
 
 /// The steps with their times in seconds. The load outlasts the measurement by one second.
 fn schedule(case: &Case, seed: u64) -> Vec<(f64, Step)> {
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(salted(seed));
     let warm_up = case.number("warm");
     let end = warm_up + case.number("secs");
     let every = |first: f64, period: f64| {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat_protocol::{SeedFacts, Timestamp};
-use chitchat_simulation::{HostId, Links, Sim, for_seeds, quick_or_full};
+use chitchat_simulation::{HostId, Links, Sim, for_seeds, quick_or_full, salted};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -51,7 +51,7 @@ struct Case {
 
 impl Case {
     fn new(seed: u64) -> Case {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let (hosts, seeds) = (rng.random_range(3..=8), rng.random_range(1..=3));
         let mut sim = Sim::new(seed);
         sim.links.delay = MS..rng.random_range(2..300) * MS;

@@ -6,6 +6,8 @@ pub mod detector;
 pub mod log;
 pub mod ports;
 pub mod process;
+#[path = "../../../transport/src/salt.rs"]
+pub mod salt;
 pub mod size;
 pub mod text;
 pub mod wait;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_tests::net::{LinkProfile, TcpRelay, UdpRelay};
 use rand::distr::{Alphanumeric, SampleString};
@@ -147,7 +148,7 @@ fn through_a_tunnel(transport: &'static str, mtu: usize) -> Option<(Process, Pro
         host.firewall("type filter hook prerouting priority -450", &rule).then_some(())?;
     }
     let a = starter.start(&hosts[0], "a", &LISTEN);
-    a.set("long", &Alphanumeric.sample_string(&mut StdRng::seed_from_u64(0), 20_000));
+    a.set("long", &Alphanumeric.sample_string(&mut StdRng::seed_from_u64(salted(0)), 20_000));
     Some((a, starter.start(&hosts[1], "b", &JOIN), network))
 }
 

@@ -1,6 +1,7 @@
 //! A large state crosses a link whose rate the kernel limits, and crosses it about once.
 
 use chitchat_test_support::detector::TOLERANT_PHI;
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::skips_in_quick_run;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
@@ -22,7 +23,7 @@ fn a_state_crosses_a_narrow_link_once(transport: &'static str, value_bytes: usiz
     if !network.limit_towards("c", "2mbit") {
         return;
     }
-    let mut rng = StdRng::seed_from_u64(0);
+    let mut rng = StdRng::seed_from_u64(salted(0));
     let values: Vec<_> = (0..STATE_BYTES / value_bytes)
         .map(|key| (key.to_string(), Alphanumeric.sample_string(&mut rng, value_bytes)))
         .collect();

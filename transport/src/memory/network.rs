@@ -62,6 +62,9 @@ pub(super) struct NetworkState {
 
 impl NetworkState {
     pub(super) fn new(seed: u64) -> Self {
+        #[cfg(feature = "__test-hooks")]
+        let seed = crate::salt::salted(seed);
+
         Self {
             conditions: Conditions::default(),
             stats: NetworkStats::default(),

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use chitchat::testing::{Generation, find_failure};
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::{seeds_to_run, skips_in_quick_run};
 
 use super::*;
@@ -36,7 +37,7 @@ fn check_inboxes(cluster: &Cluster<Inbox>) {
 }
 
 async fn run(seed: u64, withdraws_relays: bool) {
-    let mut random = Random(seed);
+    let mut random = Random(salted(seed));
     let nodes = 3 + random.below(3);
     let latency = Duration::from_millis(1)..=Duration::from_millis([10, 150][random.below(2)]);
     let conditions =

@@ -11,6 +11,7 @@ use chitchat::testing::{Cluster, ClusterBuilder, Generation, Occurrence, for_eac
 use chitchat::{
     Batch, ChitchatHandle, ChitchatId, Event, Incarnation, LiveValues, LiveValuesWatcher,
 };
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::seeds_to_run;
 use futures_util::FutureExt as _;
 use proptest::prelude::RngExt as _;
@@ -167,7 +168,8 @@ fn membership_changes(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
 fn a_view_always_equals_the_snapshot_decoded_from_scratch() {
     let covered = RefCell::new(BTreeSet::new());
     for_each_seed(seeds_to_run(12), async |seed| {
-        let rng = &mut TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
+        let rng =
+            &mut TestRng::from_seed(RngAlgorithm::ChaCha, &salted(seed).to_le_bytes().repeat(4));
         let builder = ClusterBuilder::new(seed, NODES).pace(Duration::from_secs(1));
         let builder = builder.configure(|_, node| {
             node.initial_key_values([(WATCHED, "1")])

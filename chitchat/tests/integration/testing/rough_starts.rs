@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::quick_or_full;
 
 use crate::common::Random;
@@ -54,7 +55,7 @@ fn every_node_is_synced_once_the_network_is_calm() {
     let slowest = Cell::new((Duration::ZERO, 0));
     for_each_seed(quick_or_full(10, 300), async |seed| {
         let mut cluster = start_on_a_jittery_network(seed).await;
-        run_on_busy_hosts(&mut cluster, &mut Random(seed), 5 * SECOND).await;
+        run_on_busy_hosts(&mut cluster, &mut Random(salted(seed)), 5 * SECOND).await;
         cluster.set_conditions(Conditions::default());
 
         let are_synced = |cluster: &Cluster| (0..NODES).all(|node| cluster.node(node).is_synced());
@@ -70,7 +71,7 @@ fn every_node_is_synced_once_the_network_is_calm() {
 #[test]
 fn a_crashed_node_is_marked_dead_although_the_hosts_stay_busy() {
     for_each_seed(quick_or_full(3, 50), async |seed| {
-        let random = &mut Random(seed);
+        let random = &mut Random(salted(seed));
         let mut cluster = start_on_a_jittery_network(seed).await;
         run_on_busy_hosts(&mut cluster, random, 8 * SECOND).await;
 

@@ -6,6 +6,7 @@ use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{CloseReason, Error, NodeStatus};
 use chitchat_test_support::log::Log;
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::{quick_or_full, seeds_to_run};
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -252,7 +253,7 @@ fn a_node_that_has_confirmed_a_shutdown_passes_it_on_before_it_shuts_down_too() 
 #[test]
 fn the_remaining_nodes_get_every_write_of_those_that_depart_during_an_outage() {
     for_each_seed(quick_or_full(30, 1_000), async |seed| {
-        let mut random = Random(seed);
+        let mut random = Random(salted(seed));
         let nodes = 2 + random.below(6);
         let remaining = 1 + random.below(nodes - 1);
         let mut cluster = cluster(seed, nodes).await;

@@ -263,6 +263,7 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
+    use crate::salt::salted;
 
     #[test]
     fn a_search_starts_slowly_and_asks_every_seed_before_it_repeats_one() {
@@ -270,7 +271,7 @@ mod tests {
             let seeds: Vec<_> =
                 (0..count).map(|port| SocketAddr::from(([192, 0, 2, 1], port))).collect();
             let mut search = SeedSearch::default();
-            let mut rng = StdRng::seed_from_u64(1);
+            let mut rng = StdRng::seed_from_u64(salted(1));
             let mut asked = search.step(seeds.clone(), 3, &mut rng);
             assert!(asked.len() <= 3);
             for _ in 1..steps {

@@ -11,6 +11,7 @@ use crate::log::model::{Choices, Size, run};
 use crate::log::{
     Applied, DeltaEntry, DeltaOp, DropReason, Head, Lease, LogCopy, LogDelta, SLICE_ENTRIES,
 };
+use crate::salt::salted;
 use crate::test_size::quick_or_full;
 use crate::time::Timestamp;
 
@@ -57,7 +58,7 @@ impl Every {
 fn try_at_random(forgeries: bool, forks: bool) {
     let schedules = std::env::var("CHITCHAT_SCHEDULES").ok().and_then(|count| count.parse().ok());
     for seed in 0..schedules.unwrap_or(quick_or_full(100, 1_000)) {
-        let mut choices = Random(StdRng::seed_from_u64(seed));
+        let mut choices = Random(StdRng::seed_from_u64(salted(seed)));
         let size = Size {
             copies: choices.0.random_range(2..6),
             keys: [3, 12, 60][choices.choose(3)],
@@ -279,7 +280,7 @@ fn parts_in_any_order_are_merged_in_slices_and_none_is_asked_for_again() {
         |version: u64| DeltaEntry { key: version.to_string().into(), ..set("", version, None) };
     let state = whole(last, 0, (1..=last).map(entry).collect());
     for seed in 0..20 {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let mut cuts = vec![0];
         while let Some(&cut) = cuts.last().filter(|cut| **cut < last) {
             cuts.push(last.min(cut + rng.random_range(1..=SLICE_ENTRIES as u64)));

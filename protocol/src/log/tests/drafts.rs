@@ -12,6 +12,7 @@ use crate::id::Incarnation;
 use crate::limits::Limits;
 use crate::log::OwnLimits;
 use crate::log::{Batch, Draft, LogCopy, OwnLog, Writes};
+use crate::salt::salted;
 use crate::time::Timestamp;
 use crate::transfers::{LogToSend, PeerView, Planned};
 
@@ -51,7 +52,7 @@ fn follow(own: &mut OwnLog, copy: &mut LogCopy) {
 #[test]
 fn a_draft_takes_effect_after_the_writes_that_overtook_it_and_peers_follow() {
     for seed in 0..12 {
-        let rng = &mut SmallRng::seed_from_u64(seed);
+        let rng = &mut SmallRng::seed_from_u64(salted(seed));
         let (mut own, mut copy) =
             (OwnLog::new(OwnLimits::for_test(Limits::default(), 100), [], NOW), LogCopy::new());
         own.write_all(Writes::Many(&entries(rng, 1_000)), NOW).unwrap();
@@ -109,7 +110,7 @@ fn a_draft_is_rejected_if_other_writes_have_taken_its_room() {
 
 #[test]
 fn many_writes_take_the_versions_of_single_ones() {
-    let rng = &mut SmallRng::seed_from_u64(1);
+    let rng = &mut SmallRng::seed_from_u64(salted(1));
     let mut single = OwnLog::new(OwnLimits::for_test(Limits::default(), 100), [], NOW);
     for (key, value) in entries(rng, 500) {
         single

@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 use super::net::{INTERVAL, Net, Sort, range};
 use crate::digest::{BUCKET, Cell, Digest, Heartbeats, Scope, Versions};
 use crate::id::Incarnation;
+use crate::salt::salted;
 use crate::test_size::quick_or_full;
 
 /// Returns the number of messages of this kind.
@@ -39,7 +40,7 @@ fn nobody_is_ahead(net: &Net) -> Result<(), String> {
 ///
 /// Returns the number of rounds after which a node had a heartbeat that its owner has not reached.
 fn disturb(net: &mut Net, seed: u64, rounds: u32) -> usize {
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(salted(seed));
     let hosts = net.hosts.len();
     let mut ahead = 0;
     for _ in 0..rounds {

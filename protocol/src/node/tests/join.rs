@@ -6,6 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::net::{INTERVAL, Net, range};
+use crate::salt::salted;
 
 #[test]
 fn a_join_continues_when_replies_overtake_each_other() {
@@ -34,7 +35,7 @@ fn a_join_continues_when_replies_overtake_each_other() {
                 .extend(std::iter::from_fn(|| node.poll_transmit()).map(|sent| (0, sent.bytes)));
         }
 
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         while !in_flight.is_empty() {
             let (to, bytes) = in_flight.swap_remove(rng.random_range(0..in_flight.len()));
             let replies = net.inject(to, addrs[usize::from(to == 0)], &bytes);

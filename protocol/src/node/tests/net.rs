@@ -13,6 +13,7 @@ use crate::limits::LinkLimits;
 use crate::liveness::{HeartbeatReport, Reporter};
 use crate::message::Content;
 use crate::node::{Inspector, Node, Origin};
+use crate::salt::salted;
 use crate::time::Timestamp;
 use crate::wire::{DecodeLimits, Envelope, Frame, Kind, VersionRange};
 
@@ -128,7 +129,7 @@ impl Net {
             hash_mask: u64::MAX,
             interval: INTERVAL,
             verified: false,
-            rng: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(salted(seed)),
             sequence: 0,
             in_flight: BTreeMap::new(),
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::{Config, LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Sim, for_seeds, quick_or_full, skips_in_quick_run};
+use chitchat_simulation::{HostId, Sim, for_seeds, quick_or_full, salted, skips_in_quick_run};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 #[test]
 fn a_cut_of_up_to_ten_intervals_between_two_large_parts_marks_nobody_dead() {
     for_seeds(48, |seed| {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let count: usize =
             rng.random_range(4..=if seed % 8 == 0 { quick_or_full(24, 60) } else { 16 });
         let least = count.div_ceil(4).max(2);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use chitchat_protocol::{CertificateInfo, Event, LinkLimits, Timestamp};
-use chitchat_simulation::{HostId, Replayed, Sim, for_seeds, text_of};
+use chitchat_simulation::{HostId, Replayed, Sim, for_seeds, salted, text_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -143,7 +143,7 @@ fn every_kind_of_change_reaches_every_watcher() {
 fn events_are_exactly_the_difference_between_snapshots() {
     // The first snapshot plus all events equals the last snapshot.
     for_seeds(40, |seed| {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let mut sim = Sim::cluster_with(seed, 5, LinkLimits::default(), |config| {
             config.marked_for_deletion_grace_period = Duration::from_secs(3);
             config.dead_node_grace_period = Some(Duration::from_secs(32));

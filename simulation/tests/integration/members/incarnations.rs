@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chitchat_protocol::{Event, Incarnation, LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Links, Sim, for_seeds, quick_or_full, text_of};
+use chitchat_simulation::{HostId, Links, Sim, for_seeds, quick_or_full, salted, text_of};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -25,7 +25,7 @@ struct Masquerade {
 
 impl Masquerade {
     fn new(seed: u64) -> Masquerade {
-        let mut rng = StdRng::seed_from_u64(seed ^ 0x1D);
+        let mut rng = StdRng::seed_from_u64(salted(seed ^ 0x1D));
         let few_floors = rng.random_bool(0.3);
         let short_grace = rng.random_bool(0.3);
         let configure = move |config: &mut chitchat_protocol::Config| {

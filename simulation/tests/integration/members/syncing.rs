@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::JoinStage;
-use chitchat_simulation::{HostId, Links, Sim, for_seeds, text_of};
+use chitchat_simulation::{HostId, Links, Sim, for_seeds, salted, text_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -85,7 +85,7 @@ fn start_together(sim: &mut Sim, count: usize) {
 #[test]
 fn nodes_that_start_on_busy_hosts_are_synced_once_the_network_is_calm() {
     for_seeds(100, |seed| {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let mut sim = Sim::new(seed);
         sim.links.delay = Duration::from_millis(1)..Duration::from_millis(300);
         start_together(&mut sim, 10);

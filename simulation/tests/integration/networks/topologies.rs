@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chitchat_protocol::{ChitchatId, Event, LinkLimits, Timestamp};
 use chitchat_simulation::{
-    HostId, Sim, SimCa, first_cases, for_seeds, for_seeds_at_least, quick_or_full,
+    HostId, Sim, SimCa, first_cases, for_seeds, for_seeds_at_least, quick_or_full, salted,
     skips_in_quick_run,
 };
 use rand::rngs::StdRng;
@@ -128,7 +128,7 @@ fn a_gateway_keeps_asking_the_other_site_although_its_own_site_answers() {
 }
 
 fn expect_no_false_death_in_random_topology(seed: u64) {
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(salted(seed));
     let count =
         if seed % 16 == 1 { 200 } else { 10.0_f64.powf(rng.random_range(1.0..2.0)) as usize };
     let count = quick_or_full(count.min(20), count);

@@ -10,7 +10,7 @@ use chitchat_protocol::wire::{
     DecodeLimits, Envelope, Kind, VersionRange, cluster_id_hash, encode_unsupported,
 };
 use chitchat_protocol::{Counters, Incarnation, LinkLimits, LogDelta, NodeStatus, Notice};
-use chitchat_simulation::{Captured, Claim, HostId, Puppet, Sim, text_of};
+use chitchat_simulation::{Captured, Claim, HostId, Puppet, Sim, salted, text_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -65,7 +65,7 @@ fn captured_messages() -> Vec<Captured> {
 #[test]
 fn garbage_is_counted_and_dropped() {
     let mut sim = cluster(1);
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = StdRng::seed_from_u64(salted(1));
     let before = counters(&sim, 0);
     let from = Puppet::new("noise", 1).addr;
     for number in 0..5_000_usize {
@@ -685,7 +685,7 @@ fn a_storm_of_bit_flips_on_a_live_network_does_not_keep_a_cluster_from_agreeing(
     // Every tenth message is repeated with damaged content.
     let mut sim = Sim::cluster(18, 6);
     sim.checker = None;
-    let mut rng = StdRng::seed_from_u64(18);
+    let mut rng = StdRng::seed_from_u64(salted(18));
     let mut sent = 0;
     sim.tap = Some(Vec::new());
     for number in 0..300 {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Bottleneck, HostId, Sim, SimCa, for_seeds, skips_in_quick_run, text_of};
+use chitchat_simulation::{
+    Bottleneck, HostId, Sim, SimCa, for_seeds, salted, skips_in_quick_run, text_of,
+};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -73,7 +75,7 @@ fn has_all(sim: &Sim, host: HostId, owners: usize) -> bool {
 
 impl Case {
     fn random(seed: u64) -> Case {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let mut pick = |options: &[u32]| *options.choose(&mut rng).expect("some");
         let (kbit, owners) = (pick(&[1_000, 10_000, 100_000]), pick(&[1, 1, 3, 12]) as usize);
         let size = if kbit == 1_000 { 1_200_000 } else { 6_000_000 };

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Notice};
 use chitchat_simulation::{
-    Bottleneck, HostId, Sim, SimCa, for_seeds, for_seeds_at_least, skips_in_quick_run, text_of,
+    Bottleneck, HostId, Sim, SimCa, for_seeds, for_seeds_at_least, salted, skips_in_quick_run,
+    text_of,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -44,7 +45,7 @@ const USUAL: Case = Case {
 
 impl Case {
     fn random(seed: u64) -> Case {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let is_reliable = rng.random();
         let lens = [300, 3_000, 10_000, 60_000, 500_000, 1_000_000];
         let value_len = lens[rng.random_range(0..if is_reliable { 6 } else { 4 })];

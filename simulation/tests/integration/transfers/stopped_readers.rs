@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, for_seeds, salted, text_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -107,7 +107,7 @@ impl Fault {
 /// Stops a node at a random point, and expects the others to finish within `bound` of that.
 fn check(role: Role, bound: Duration) {
     for_seeds(20, |seed| {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         for fault in [Fault::ProcessCrash, Fault::HostCrash, Fault::Pause, Fault::Leave] {
             let mut sim = role.begin(seed, rng.random());
             let bytes = rng.random_range(1..LEN as u64 * 3 / 4);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{HostId, Sim};
+use chitchat_simulation::{HostId, Sim, salted};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
@@ -72,7 +72,7 @@ fn steady(sim: &mut Sim, rounds: u32) -> f64 {
 /// In each round, kills 1 % of the nodes, and restarts those killed ten rounds ago.
 fn churn(sim: &mut Sim, rounds: usize) {
     let count = sim.hosts().count();
-    let mut rng = StdRng::seed_from_u64(2);
+    let mut rng = StdRng::seed_from_u64(salted(2));
     let mut away: Vec<Vec<HostId>> = Vec::new();
     let phase = Phase::begin(sim, "1 % churn per round");
     for round in 0..rounds {
@@ -95,7 +95,7 @@ fn churn(sim: &mut Sim, rounds: usize) {
 
 fn halves(sim: &mut Sim) {
     let count = sim.hosts().count();
-    let mut rng = StdRng::seed_from_u64(3);
+    let mut rng = StdRng::seed_from_u64(salted(3));
     let (one, other): (Vec<HostId>, Vec<HostId>) = (0..count).partition(|_| rng.random_bool(0.5));
     let names: BTreeSet<&str> = other.iter().map(|host| sim.host(*host).node_id()).collect();
     assert!(!names.is_empty());

@@ -1,6 +1,7 @@
 //! Whole nodes on the `auto` transport.
 
 use chitchat::{ChitchatConfig, ChitchatHandle};
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::wait::until;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::SmallRng};
@@ -77,7 +78,7 @@ async fn a_large_transfer_survives_the_loss_of_udp() {
     for gateway in [&first, &second] {
         gateway.set_udp(Udp::DropAfter(300_000));
     }
-    let value = Alphanumeric.sample_string(&mut SmallRng::seed_from_u64(1), 1_000_000);
+    let value = Alphanumeric.sample_string(&mut SmallRng::seed_from_u64(salted(1)), 1_000_000);
     writer.set("large", &value).unwrap();
     until("the value arrives", || {
         reader.snapshot().node("writer").unwrap().get("large") == Some(&value)

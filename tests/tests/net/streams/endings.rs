@@ -9,6 +9,7 @@ use chitchat::testing::{ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{ChitchatHandle, PeerStream};
 use chitchat_conditions::LinkProfile;
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::seeds_to_run;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
@@ -132,7 +133,7 @@ async fn check(nodes: [ChitchatHandle; 2], seed: u64, fault: Option<impl Future<
         streams.push(open(&nodes[0], &nodes[1]).await);
     }
 
-    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut rng = SmallRng::seed_from_u64(salted(seed));
     let mut pairs = JoinSet::new();
     for (caller, callee) in streams {
         let ends = (run_end(caller, rng.random()), run_end(callee, rng.random()));

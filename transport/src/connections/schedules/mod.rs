@@ -16,6 +16,9 @@ mod node;
 mod paths;
 pub(super) mod port;
 mod protocol;
+#[allow(clippy::duplicate_mod, unreachable_pub, reason = "other commits may lack `crate::salt`")]
+#[path = "../../salt.rs"]
+mod salt;
 mod schedule;
 mod socket;
 mod trace;

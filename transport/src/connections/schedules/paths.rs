@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 use super::checks::Check;
 use super::network::{Endpoint, FAMILIES};
 use super::port::Port;
+use super::salt::salted;
 use super::schedule::{Carriers, Change, Expected, Schedule, Step, millis, pick};
 use super::{SECOND, check_seeds, run};
 
@@ -26,7 +27,7 @@ struct Script {
 impl Script {
     /// Connects the nodes over a random family. The arguments are one-way latencies.
     fn new(seed: u64, first_millis: u64, second_millis: u64) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let first = rng.random_range(0..FAMILIES);
         let second = 1 - first;
         let mut latencies = [first_millis, second_millis].map(Duration::from_millis);

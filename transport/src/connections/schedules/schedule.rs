@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 use super::SECOND;
 use super::network::{Endpoint, FAMILIES, Path};
 use super::port::Port;
+use super::salt::salted;
 use crate::connections::Carrier;
 
 const STEPS: usize = 30;
@@ -99,7 +100,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn random(seed: u64, carriers: Carriers) -> Self {
-        let rng = &mut StdRng::seed_from_u64(seed);
+        let rng = &mut StdRng::seed_from_u64(salted(seed));
         let nodes = pick(rng, &[2, 2, 2, 3]);
         let latencies = std::array::from_fn(|_| millis(rng, &[1..5, 5..50, 5..50, 50..300]));
         let stagger = millis(rng, &[0..1, 1..250]);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use chitchat_admin::__internal::{Follower, Update};
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::seeds_to_run;
 use futures_util::StreamExt as _;
 use tokio::sync::watch;
@@ -51,7 +52,7 @@ fn for_each_seed(test: impl AsyncFn(u64, Dice)) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().expect("a runtime");
         println!("seed {seed}");
-        runtime.block_on(test(seed, Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15))));
+        runtime.block_on(test(seed, Dice(salted(seed).wrapping_mul(0x9e37_79b9_7f4a_7c15))));
     }
 }
 

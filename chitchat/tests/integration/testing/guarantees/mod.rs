@@ -22,6 +22,7 @@ mod reader;
 mod schedule;
 mod verdicts;
 
+use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::quick_or_full;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestRunner};
 
@@ -60,7 +61,7 @@ fn run(seed: u64, shrinks: u32, exemptions: &Exemptions) -> Result<(), String> {
     let mut runner = TestRunner::new(Config {
         cases: 1,
         max_shrink_iters: shrinks,
-        rng_seed: RngSeed::Fixed(seed),
+        rng_seed: RngSeed::Fixed(salted(seed)),
         failure_persistence: None,
         ..Config::default()
     });

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::log::store::trash::Trash;
+use crate::salt::salted;
 
 /// Creates an entry that sets the key, or a tombstone if `is_set` is false.
 fn entry(key: &str, version: u64, is_set: bool) -> NewEntry {
@@ -25,7 +26,7 @@ fn plain(entries: &Entries) -> BTreeMap<String, (u64, bool)> {
 fn any_batches_and_purges_give_what_a_plain_map_gives_and_clones_do_not_change() {
     let mut unswept = 0;
     for seed in 0..6 {
-        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut rng = SmallRng::seed_from_u64(salted(seed));
         let mut entries = Entries::default();
         let mut model = BTreeMap::new();
         let mut version = 0;

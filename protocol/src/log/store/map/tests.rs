@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::log::store::value::VersionedValue;
+use crate::salt::salted;
 use crate::time::Timestamp;
 
 type EntryMap = SortedMap<VersionedValue>;
@@ -35,7 +36,7 @@ fn patched(before: &EntryMap, after: &EntryMap) -> BTreeMap<String, u64> {
 #[test]
 fn any_changes_give_what_a_plain_map_gives_and_clones_do_not_change() {
     for seed in 0..60 {
-        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut rng = SmallRng::seed_from_u64(salted(seed));
         let mut map = EntryMap::default();
         let mut model = BTreeMap::new();
         let mut kept = vec![(map.clone(), model.clone())];

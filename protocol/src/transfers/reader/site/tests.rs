@@ -11,6 +11,7 @@ use crate::members::Contact;
 use crate::message::Part;
 use crate::path::Path;
 use crate::pushes::Coordinate;
+use crate::salt::salted;
 use crate::transfers::{PulledPart, Settings};
 use crate::wire::VersionRange;
 
@@ -82,7 +83,7 @@ impl Fixture {
 
     /// Pulls from the source, which sends 4 KB after each of these gaps, in milliseconds.
     fn receive(&mut self, gaps: &[u32]) {
-        let rng = &mut StdRng::seed_from_u64(1);
+        let rng = &mut StdRng::seed_from_u64(salted(1));
         let pull =
             self.reader.poll(&mut self.members, |_, _| Timestamp::MIN, MS, rng, self.now).remove(0);
         for (index, gap) in (0..).zip(gaps) {
@@ -227,7 +228,7 @@ fn a_reader_whose_stream_ends_with_busy_pulls_from_the_next_provider() {
         fixture.write(&[OWNER, fallback]);
 
         let Fixture { reader, members, now } = &mut fixture;
-        let rng = &mut StdRng::seed_from_u64(1);
+        let rng = &mut StdRng::seed_from_u64(salted(1));
         let pull = reader.poll(members, |_, _| Timestamp::MIN, MS, rng, *now).remove(0);
         let last = PulledPart {
             nonce: pull.nonce,

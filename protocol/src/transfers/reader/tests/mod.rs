@@ -16,6 +16,7 @@ use crate::liveness::Liveness;
 use crate::log::{DeltaEntry, DeltaOp, Head, LogDelta};
 use crate::message::Token;
 use crate::path::Path;
+use crate::salt::salted;
 use crate::wire::{Piece, VersionRange};
 
 const MS: Duration = Duration::from_millis(1);
@@ -72,7 +73,7 @@ impl Fixture {
     }
 
     fn poll(&mut self) -> Vec<Pull> {
-        let rng = &mut StdRng::seed_from_u64(self.now.as_micros().unsigned_abs());
+        let rng = &mut StdRng::seed_from_u64(salted(self.now.as_micros().unsigned_abs()));
         self.reader.poll(&mut self.members, |_, _| Timestamp::MIN, MS, rng, self.now)
     }
 

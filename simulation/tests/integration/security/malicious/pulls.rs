@@ -6,7 +6,7 @@ use chitchat_protocol::digest::{Digest, LogState, Scope, Versions, short_hash};
 use chitchat_protocol::message::{Content, Gossip, Part};
 use chitchat_protocol::wire::{EncodeOptions, cluster_id_hash};
 use chitchat_protocol::{DeltaEntry, DeltaOp, LogDelta, Progress};
-use chitchat_simulation::{Bottleneck, Captured, HostId, Puppet, Sim, for_seeds_at_least};
+use chitchat_simulation::{Bottleneck, Captured, HostId, Puppet, Sim, for_seeds_at_least, salted};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -19,7 +19,7 @@ const BUSY: u64 = 3;
 
 /// 60,000 bytes in characters of all lengths.
 fn value() -> String {
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = StdRng::seed_from_u64(salted(1));
     let ranges = ['!'..'~', 'а'..'я', '一'..'龥', '😀'..'🙏'];
     (0..24_000).map(|index| rng.random_range(ranges[index % 4].clone())).collect()
 }
@@ -93,7 +93,7 @@ fn false_piece(
 fn long_values_cross_a_slow_link_whatever_one_source_replies() {
     for_seeds_at_least(3, 12, |seed| {
         let (mut sim, mut mallory, offer) = with_long_values(seed);
-        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(salted(seed));
         let joiner = sim.add_host(Sim::config("joiner"), &[0]);
         sim.links.downlinks.insert(joiner, Bottleneck::new(1_000, Duration::from_millis(300)));
         sim.start(joiner);
@@ -147,7 +147,7 @@ fn pieces_that_no_pull_has_requested_are_dropped() {
         mallory.say(sim, joiner, &bytes);
     };
     follow_up(&mut sim, offer.clone(), &[]);
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = StdRng::seed_from_u64(salted(1));
     for offset in (0..60_000).step_by(3_000) {
         let (piece, annex) = false_piece(&offer, offset, &mut rng);
         follow_up(&mut sim, piece, &annex);
@@ -224,7 +224,7 @@ fn a_pushed_offer_draws_no_pull_to_an_unproved_address() {
 #[test]
 fn a_reader_with_absurd_pulls_gets_no_more_than_its_window_and_holds_up_nobody() {
     let (mut sim, mut mallory, offer) = with_long_values(1);
-    let mut rng = StdRng::seed_from_u64(1);
+    let mut rng = StdRng::seed_from_u64(salted(1));
     let joiner = sim.add_host(Sim::config("joiner"), &[0]);
     sim.links.partition(&[joiner], &[1, 2, 3]);
     let hash = short_hash(cluster_id_hash("sim"), 7, "node-2", &offer.incarnation);

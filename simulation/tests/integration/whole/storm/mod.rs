@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chitchat_protocol::__internal::Inspector;
 use chitchat_protocol::{Config, LinkLimits};
-use chitchat_simulation::{HostId, Links, LivenessChecker, Sim, chosen_nodes, exceeded};
+use chitchat_simulation::{HostId, Links, LivenessChecker, Sim, chosen_nodes, exceeded, salted};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -88,7 +88,7 @@ pub(crate) struct Storm {
 
 impl Storm {
     pub(crate) fn new(seed: u64) -> Storm {
-        let mut rng = StdRng::seed_from_u64(seed ^ 0x5EED);
+        let mut rng = StdRng::seed_from_u64(salted(seed ^ 0x5EED));
         let count = chosen_nodes().unwrap_or_else(|| rng.random_range(5..=7));
         let links = [
             LinkLimits::default(),
