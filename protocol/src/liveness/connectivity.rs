@@ -68,6 +68,12 @@ impl Connectivity {
         is_recent_exchange(now.since(self.answered_request), distance, self.interval)
     }
 
+    /// Returns whether messages keep arriving, although no recent request has been answered.
+    pub(super) fn has_backlog(&self, distance: Duration, now: Timestamp) -> bool {
+        let is_receiving = now.since(self.last_message_at) < self.interval;
+        is_receiving && !self.has_recent_exchange(distance, now)
+    }
+
     /// Returns the queueing delay of the most recent request that has been answered.
     ///
     /// This follows a queue on the node's own link. A slow peer hardly affects it, because its

@@ -21,7 +21,7 @@ use crate::liveness::{Check, Liveness, is_refused};
 use crate::members::{Member, Members};
 use crate::time::Timestamp;
 use crate::tuning::{
-    MAX_LEAVE_TIME, PROBE_TIME_PER_LAG, PROBES_PER_ROUND, probe_grace, probe_time,
+    Intervals, MAX_LEAVE_TIME, PROBE_TIME_PER_LAG, PROBES_PER_ROUND, probe_grace, probe_time,
 };
 
 /// The approximate number of nodes that probe a suspect, so that a large cluster does not flood it.
@@ -34,6 +34,12 @@ const PROBERS: usize = 128;
 /// This covers the four heartbeats that a malicious member can mask, and a crash is still detected
 /// in less than twice the usual time.
 const UNPROBED_EXTRA_TIME: f32 = 0.6;
+
+/// The extra time for a suspect while its replies may be waiting in this node's inbox (rule D12).
+///
+/// Peers push for a few intervals before they detect that this node is behind, and it may need
+/// several times as long to read that. The limit keeps a lasting backlog from hiding a crash.
+const STARVED_EXTRA_TIME: Intervals = Intervals(48);
 
 /// The network conditions that determine whether and how fast a probe can be answered.
 pub(crate) struct Reachability<'a> {
@@ -95,7 +101,8 @@ impl Liveness {
         self.grant_extra_time(members, missing, missing_without_refusal, now);
     }
 
-    /// Extends each suspect's timeout according to the number of missing members (rule D7).
+    /// Extends each suspect's timeout according to the number of missing members (rule D7), and
+    /// while its heartbeats may be delayed.
     fn grant_extra_time(
         &self,
         members: &mut Members,
@@ -106,6 +113,8 @@ impl Liveness {
         // A host that reports a closed port is reachable, so it earns silent members no time.
         let for_refused = extra_time(self.max_extra, missing, members.live());
         let for_silent = extra_time(self.max_extra, missing_without_refusal, members.live());
+
+        let is_starved = !self.suspects.is_empty() && self.is_starved(members, now);
 
         for node_id in self.suspects.keys() {
             let Some(member) = members.get_mut(node_id) else { continue };
@@ -121,8 +130,25 @@ impl Liveness {
             if member.is_relayed(node_id, now) {
                 extra = extra.max(MAX_LEAVE_TIME);
             }
+            if is_starved {
+                extra = extra.max(STARVED_EXTRA_TIME.of(self.detector.interval));
+            }
             member.vitals.extend(extra, now, &self.lag, &self.detector);
         }
+    }
+
+    /// Returns whether this node is so short of CPU time that replies wait in its inbox (rule D12).
+    ///
+    /// Its probes then fail even if their targets reply.
+    fn is_starved(&self, members: &Members, now: Timestamp) -> bool {
+        if self.lag.mean_overrun().is_zero() {
+            return false;
+        }
+
+        // On a long path, even a timely reply is to an old request.
+        let live = members.iter().filter(|(_, member)| member.is_live());
+        let distance = live.filter_map(|(_, member)| member.contact.round_trip.distance()).max();
+        self.connectivity.has_backlog(distance.unwrap_or_default(), now)
     }
 
     /// Advances the probe of each suspect, and returns the resulting actions.

@@ -397,6 +397,48 @@ fn a_probe_gets_the_time_to_pass_a_queue_on_the_own_link() {
     assert_eq!(after(&[(-500, 0), (-3_000, 3_000)]), usual, "only one peer is slow");
 }
 
+/// Returns when a node marks a silent member dead, if its timers fire `lag` ms late. Until
+/// `busy_until`, it keeps receiving messages, and replies that took `reply_time` ms.
+fn time_until_dead_with_inbox(lag: i64, busy_until: i64, reply_time: i64, distance: u64) -> i64 {
+    let mut liveness = Liveness::new(&Config::lan("cluster", "node"), at(0));
+    for due in (1..=8).map(|round| round * 500) {
+        liveness.lag.record_timer(at(due), at(due + lag));
+    }
+
+    let mut member = liveness.new_member(Incarnation::default(), 1, millis(0), at(0));
+    member.contact.round_trip.record_bound(millis(distance));
+    let mut members = Members::new(MemberHasher::new(1, u64::MAX));
+    members.insert("peer".into(), member);
+    let mut rng = StdRng::seed_from_u64(salted(0));
+
+    let is_dead = |&now: &i64| {
+        if now < busy_until {
+            liveness.connectivity.record_message(at(now));
+            liveness.connectivity.record_reply(at(now - reply_time), Duration::ZERO);
+        }
+        liveness.find_suspects(&mut members, at(now));
+        !liveness.judge(&members, &OPEN_NETWORK, &mut rng, at(now)).dead.is_empty()
+    };
+    (0..60_000).step_by(10).find(is_dead).expect("it is marked dead")
+}
+
+#[test]
+fn only_a_starved_node_waits_for_its_inbox_and_not_forever() {
+    let starved = time_until_dead_with_inbox(20, i64::MAX, 5_000, 1);
+    assert!((24_000..30_000).contains(&starved), "{starved}");
+
+    for (case, lag, busy_until, reply_time, distance) in [
+        ("it has enough CPU time", 0, i64::MAX, 5_000, 1),
+        ("no messages arrive", 20, 0, 5_000, 1),
+        ("its backlog ends before the timeout", 20, 2_500, 5_000, 1),
+        ("replies are prompt", 20, i64::MAX, 100, 1),
+        ("the distance explains late replies", 20, i64::MAX, 1_500, 1_400),
+    ] {
+        let time = time_until_dead_with_inbox(lag, busy_until, reply_time, distance);
+        assert!(time < 6_000, "{case}: {time}");
+    }
+}
+
 #[test]
 fn a_member_that_may_be_behind_a_nat_gets_more_time_than_its_probe() {
     let restricted = Reachability { is_restricted: true, ..OPEN_NETWORK };

@@ -72,7 +72,8 @@ fn members_that_cannot_keep_up_are_not_marked_dead_and_delay_no_other() {
         "nodes=10 odd=1 odd_in_kbit=128",
         // The late replies of two members must not make the others batch.
         "conn nodes=8 odd=2 odd_share=200",
-        // A second of pushes keeps these members busy for six.
+        // A second of pushes keeps these members busy for six, so that replies to their probes
+        // expire in their inboxes (rule D12).
         "conn nodes=8 odd=2 odd_share=300",
     ];
     let undisturbed = row("conn nodes=10 rate=200 warm=2 secs=1");
