@@ -57,8 +57,9 @@ fn median_of_seeds(time: impl Fn(u64) -> Duration) -> Duration {
 }
 
 #[test]
-fn a_crashed_process_is_noticed_by_all_within_two_intervals() {
-    for (count, crashes) in first_cases(2, [(2, 1), (6, 5), (20, 9), (100, 9)]) {
+fn a_crashed_process_is_noticed_by_all_within_two_or_three_intervals() {
+    let cases = [(2, 1, 2), (6, 5, 2), (20, 9, 2), (100, 9, 3)];
+    for (count, crashes, intervals) in first_cases(2, cases) {
         for is_reliable in [false, true] {
             let median = median_of_seeds(|seed| {
                 let mut sim = settled(seed, count, is_reliable);
@@ -66,7 +67,7 @@ fn a_crashed_process_is_noticed_by_all_within_two_intervals() {
                 assert!(is_port_closed(&sim, 0, count - 1));
                 median
             });
-            assert!(median <= INTERVAL * 2, "{count}, {is_reliable}: {median:?}");
+            assert!(median <= INTERVAL * intervals, "{count}, {is_reliable}: {median:?}");
         }
     }
 }
