@@ -137,11 +137,20 @@ impl Case {
         );
     }
 
+    /// The number of copies that the slow link may carry, and take time for.
+    fn factor(self) -> f64 {
+        if self.slow == Slow::Writer { 3.0 } else { 1.5 }
+    }
+
     #[track_caller]
     fn check(self, seed: u64) {
-        let factor = if self.slow == Slow::Writer { 3.0 } else { 1.5 };
-        let within = self.ideal().mul_f64(factor) + Duration::from_secs(2);
-        self.finish(&mut self.begin(seed), within, factor);
+        self.check_with_copies(seed, self.factor());
+    }
+
+    #[track_caller]
+    fn check_with_copies(self, seed: u64, most_copies: f64) {
+        let within = self.ideal().mul_f64(self.factor()) + Duration::from_secs(2);
+        self.finish(&mut self.begin(seed), within, most_copies);
     }
 }
 
@@ -161,7 +170,13 @@ fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
 
 #[test]
 fn any_state_crosses_any_link_at_about_its_rate() {
-    for_seeds(40, |seed| Case::random(seed).check(seed));
+    for_seeds(40, |seed| {
+        let case = Case::random(seed);
+        // Such an uplink may be fast enough to serve each reader itself. Headers add up to a tenth.
+        let is_fast_uplink = case.slow == Slow::Writer && case.kbit >= 100_000;
+        let direct_copies = if is_fast_uplink { (case.nodes - 1) as f64 * 1.1 } else { 0.0 };
+        case.check_with_copies(seed, case.factor().max(direct_copies));
+    });
 }
 
 #[test]
