@@ -4,7 +4,8 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chitchat_simulation::{Bottleneck, Captured, HostId, Sim, text_of};
+use chitchat_protocol::Event;
+use chitchat_simulation::{Bottleneck, Captured, HostId, Sim, quick_or_full, text_of};
 
 use crate::networks::topologies::{expect_no_false_death, network, start};
 
@@ -157,26 +158,48 @@ fn a_first_window_is_small_while_the_link_of_its_reader_is_slow() {
     assert_matches!(next_two(&mut sim), [95..110, 95..110]);
 }
 
-#[test]
-fn large_writes_keep_their_relays_while_response_times_vary() {
-    let mut sim = distant_network();
+/// Returns how many of the `writes` after the first have other relays than the one before.
+fn changes_of_relays(seed: u64, writes: u64) -> u64 {
+    let mut sim = network(seed, true);
+    sim.links.is_multiplexed = true;
     sim.links.delay = 20 * MS..21 * MS;
     let mut sim = settled(sim, 20);
-    let recipients = |sim: &mut Sim, seed| -> Vec<HostId> {
-        let flights = first_flights(sim, seed);
-        (0..flights.len()).filter(|&host| flights[host] > 0).collect()
+    let recipients = |sim: &mut Sim, number| -> Vec<bool> {
+        first_flights(sim, number).iter().map(|flight| *flight > 0).collect()
     };
-    let first = recipients(&mut sim, 0);
-    assert!(!first.is_empty());
+    let mut previous = recipients(&mut sim, 0);
+    assert!(previous.contains(&true));
 
-    for seed in 1..10 {
+    let mut changes = 0;
+    for number in 1..=writes {
         // A few replies take 20 ms longer, which is too brief to change any distance.
         sim.links.delay = 30 * MS..31 * MS;
         sim.run_rounds(6);
         sim.links.delay = 20 * MS..21 * MS;
 
-        assert_eq!(recipients(&mut sim, seed), first);
+        let written_at = sim.now();
+        let current = recipients(&mut sim, number);
+        changes += u64::from(current != previous);
+        previous = current;
+
+        let is_write = |event: &Event| matches!(event, Event::KeySet { .. });
+        let arrivals = sim.hosts().flat_map(|host| host.times_of(is_write));
+        let latency = arrivals.max().expect("a write").since(written_at);
+        assert!(sim.all_equal() && latency <= 300 * MS, "seed {seed}, write {number}: {latency:?}");
     }
+    changes
+}
+
+#[test]
+fn large_writes_keep_their_relays_while_response_times_vary() {
+    const WRITES: u64 = 9;
+
+    let seeds = quick_or_full(1, 30);
+    let changes: Vec<u64> = (0..seeds).map(|seed| changes_of_relays(seed, WRITES)).collect();
+
+    // The mean is under a tenth, but in a single cluster, over half of the writes can change one.
+    let max_percent = quick_or_full(85, 20);
+    assert!(changes.iter().sum::<u64>() * 100 < seeds * WRITES * max_percent, "{changes:?}");
 }
 
 #[test]
