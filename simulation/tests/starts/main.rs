@@ -14,7 +14,7 @@ use chitchat_simulation::{Row, quick_or_full};
 use harness::{Harness, Start};
 use table::TABLE;
 
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 12;
 
 fn measure(case: &str) -> Row {
     let (_, play) = cases::ALL.iter().find(|(name, _)| *name == case).expect(case);
@@ -23,7 +23,8 @@ fn measure(case: &str) -> Row {
         play(&mut harness);
         harness.finish()
     };
-    let starts: Vec<Start> = (0..SEEDS).flat_map(run).collect();
+    let seeds = if TABLE.is_rewritten() { SEEDS } else { quick_or_full(SEEDS / 2, SEEDS) };
+    let starts: Vec<Start> = (0..seeds).flat_map(run).collect();
     table::summarize(case, &starts)
 }
 
