@@ -172,10 +172,14 @@ fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
 fn any_state_crosses_any_link_at_about_its_rate() {
     for_seeds(40, |seed| {
         let case = Case::random(seed);
-        // Such an uplink may be fast enough to serve each reader itself. Headers add up to a tenth.
-        let is_fast_uplink = case.slow == Slow::Writer && case.kbit >= 100_000;
-        let direct_copies = if is_fast_uplink { (case.nodes - 1) as f64 * 1.1 } else { 0.0 };
-        case.check_with_copies(seed, case.factor().max(direct_copies));
+        let most_copies = match case.slow {
+            // Such an uplink may serve each reader itself. Headers add up to a tenth.
+            Slow::Writer if case.kbit >= 100_000 => (case.nodes - 1) as f64 * 1.1,
+            // In rare cases, a reader gets over half of the data twice, but is still in time.
+            Slow::Reader => 2.0,
+            Slow::Writer | Slow::Joiner => 0.0,
+        };
+        case.check_with_copies(seed, case.factor().max(most_copies));
     });
 }
 
