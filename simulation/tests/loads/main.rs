@@ -24,7 +24,7 @@ const QUICK_CASES: [&str; 9] = [
     "conn quic first nodes=8 rtt=50 size=100000",
     "conn quic first nodes=8 rtt=50 writer_kbit=256 queue=12000 size=30000",
     "conn first nodes=8 rtt=50 writer_kbit=256 queue=12000 size=30000",
-    "conn rate=2 share=100",
+    "conn rate=2 share=100 secs=20",
 ];
 
 /// Returns the cases to measure. Unless there is a filter, rewriting the table measures all of them.
