@@ -151,6 +151,7 @@
 //! | react to key changes | [`subscribe`](ChitchatHandle::subscribe) to a prefix; its documentation shows how to run a callback |
 //! | maintain an index of the live nodes' keys | [`subscribe`](ChitchatHandle::subscribe) with [`live_only`](PrefixSubscription::live_only) |
 //! | send a message to all nodes | [`broadcast`](ChitchatHandle::broadcast), [`broadcasts`](ChitchatHandle::broadcasts) |
+//! | call one node | [`listen`](ChitchatHandle::listen), [`connect`](ChitchatHandle::connect); `chitchat::http` (feature `http`) for HTTP and gRPC |
 //! | see every change | [`events`](ChitchatHandle::events) |
 //! | serialize what you read | snapshots, events, notices and counters implement `Serialize` and `Deserialize`; [as JSON](ClusterStateSnapshot#as-json) |
 //! | measure the state | [`ClusterStateSnapshot::size_bytes`], [`NodeState::size_bytes`] |
@@ -186,6 +187,7 @@
 //!   key exchange. It has no effect unless `quic` or `tcp-tls` is enabled.
 //! - `ring`: uses ring as the provider, which builds faster but has no post-quantum key exchange.
 //!   Disable the default features to leave out aws-lc-rs.
+//! - `http`: `chitchat::http`. HTTP and gRPC between members, with axum, hyper-util and tonic.
 //! - `metrics`: exports metrics through the [`metrics`](https://docs.rs/metrics) crate. They are
 //!   listed in `chitchat::metrics`.
 //! - `full`: all of the above except `ring`.
@@ -218,7 +220,7 @@
 //! - `docs/guarantees.md` describes the behaviour that you can rely on.
 //! - `docs/threat-model.md` explains which attacks the library defends against.
 //! - `docs/custom-transports.md` shows how to write a transport.
-//! - `docs/calls.md` shows how to secure your own HTTP, gRPC or QUIC calls between nodes.
+//! - `docs/calls.md` shows how to call other nodes, over HTTP, gRPC or your own protocol.
 //! - `docs/compatibility.md` covers adding the library to a project with an existing lock file.
 //! - `docs/troubleshooting.md` lists common problems by symptom.
 //!
@@ -243,6 +245,8 @@ mod handle;
 // Its examples are tested with the other documents.
 #[cfg(all(doc, not(doctest)))]
 pub mod guide;
+#[cfg(feature = "http")]
+pub mod http;
 #[cfg(feature = "metrics")]
 pub mod metrics;
 mod spawn;

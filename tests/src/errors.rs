@@ -6,6 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use chitchat::http;
 use chitchat::protocol::{self, DecodeError, NoRoom, NotaryError, SizeSetting, WriteError};
 use chitchat::quic::{QuicConfig, QuicTransport};
 use chitchat::tcp::{ConnectionConfig, PlainTcpTransport};
@@ -74,6 +75,9 @@ fn calls() -> Errors {
         chitchat::Error::Closed { reason: CloseReason::Shutdown },
         chitchat::Error::BadSeed(Box::new(ConfigError::SeedWithoutPort { seed: key() })),
         chitchat::Error::Unreachable { address: "a:1".into(), reason: "no reply".into() },
+        http::Error::Request { node_id: "n".into(), reason: "a".into() },
+        http::Error::InvalidHost { host: "N".into() },
+        http::Error::InvalidPath { path: key() },
         BroadcastError::BadTopic,
         BroadcastError::TopicTooLong { len: 2, limit: 1 },
         BroadcastError::TextTooLong { len: 2, limit: 1 },
