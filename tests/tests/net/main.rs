@@ -11,6 +11,7 @@ mod certificate_rotation;
 mod dual_stack;
 mod fallback;
 mod fast_network;
+mod http;
 mod interfaces;
 mod joining;
 mod long_link;

@@ -4,16 +4,28 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use axum::extract::ConnectInfo;
 use axum::http;
 use bytes::{Buf as _, BufMut as _, Bytes};
+use chitchat::StreamPeer;
 use chitchat::tls::PeerIdentity;
 use tonic::body::Body;
+use tonic::client::{Grpc, GrpcService};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 pub(super) async fn call(channel: Channel) -> Result<Bytes, Status> {
-    let mut client = tonic::client::Grpc::new(channel);
+    call_with(Grpc::new(channel)).await
+}
+
+/// Has the same bounds as a generated client.
+pub(super) async fn call_with<T>(mut client: Grpc<T>) -> Result<Bytes, Status>
+where
+    T: GrpcService<Body>,
+    T::ResponseBody:
+        axum::body::HttpBody<Data = Bytes, Error: Into<axum::BoxError> + Send> + Send + 'static,
+{
     client.ready().await.map_err(|error| Status::from_error(error.into()))?;
     let method = "/WhoAmI/Get".parse().unwrap();
     Ok(client.unary(Request::new(Bytes::new()), method, RawCodec).await?.into_inner())
@@ -44,8 +56,11 @@ impl tower::Service<http::Request<Body>> for Service {
 }
 
 async fn name_caller(request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
-    let caller = request.extensions().get::<PeerIdentity>().unwrap();
-    Ok(Response::new(caller.node_id.to_string().into()))
+    let caller = match request.extensions().get::<ConnectInfo<StreamPeer>>() {
+        Some(on_stream) => on_stream.node_id.to_string(),
+        None => request.extensions().get::<PeerIdentity>().unwrap().node_id.to_string(),
+    };
+    Ok(Response::new(caller.into()))
 }
 
 struct RawCodec;
