@@ -4,7 +4,7 @@ pub(crate) async fn drain_and_leave(
     node: &chitchat::ChitchatHandle,
     finish_requests: impl Future<Output = ()>,
 ) -> Result<(), chitchat::Error> {
-    node.delete("port").ok(); // fails only if the node has already left or stopped
+    node.delete("ready").ok(); // fails only if the node has already left or stopped
     // Keep serving: peers send requests until the deletion has reached them.
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     finish_requests.await;

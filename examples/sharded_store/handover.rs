@@ -4,7 +4,6 @@
 //! node that leaves owns nothing, and when it returns, the others no longer own its keys.
 
 use std::collections::HashSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use axum::http::{Method, StatusCode};
 use chitchat::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::store::{Error, PORT, Store, escape};
+use super::store::{Error, READY, Store, escape};
 use super::values::Value;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,11 +22,11 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Hands values over whenever the ready nodes change, until the node stops.
 pub(crate) async fn follow_owners(store: Arc<Store>) {
-    let mut ports = store.gossip.watch_key(PORT, str::parse::<u16>);
+    let mut ready = store.gossip.watch_key(READY, str::parse::<bool>);
     loop {
         hand_over(&store).await;
         // The timeout covers failures, and writes from peers whose view is outdated.
-        if let Ok(Err(_closed)) = timeout(RETRY_INTERVAL, ports.changed()).await {
+        if let Ok(Err(_closed)) = timeout(RETRY_INTERVAL, ready.changed()).await {
             return;
         }
     }
@@ -54,11 +53,11 @@ async fn hand_over(store: &Store) -> bool {
     let keys = store.values().keys();
     let mut failed = HashSet::new();
     for key in keys {
-        let Some((owner, endpoints)) = store.owners(&key).into_iter().next() else { continue };
+        let Some(owner) = store.owners(&key).into_iter().next() else { continue };
         if owner == own_id || failed.contains(&owner) {
             continue;
         }
-        if let Err(error) = send(store, &key, &owner, &endpoints).await {
+        if let Err(error) = send(store, &key, &owner).await {
             (store.log)(format!("cannot hand values over to {owner} ({error}); will retry"));
             failed.insert(owner);
         }
@@ -66,15 +65,10 @@ async fn hand_over(store: &Store) -> bool {
     failed.is_empty()
 }
 
-async fn send(
-    store: &Store,
-    key: &str,
-    to: &NodeId,
-    endpoints: &[SocketAddr],
-) -> Result<(), Error> {
+async fn send(store: &Store, key: &str, to: &NodeId) -> Result<(), Error> {
     let Some(value) = store.values().get(key) else { return Ok(()) };
     let path = format!("/handover/{}/{}", escape(key), value.version);
-    let (status, _) = store.send(to, endpoints, Method::PUT, &path, value.bytes.clone()).await?;
+    let (status, _) = store.send(to, Method::PUT, &path, value.bytes.clone()).await?;
     if !status.is_success() {
         return Err(status.to_string().into());
     }

@@ -1,20 +1,15 @@
-//! A sharded store, whose nodes call each other over HTTP with mutual TLS. One secret secures both
-//! gossip and HTTP.
+//! A sharded store, whose nodes call each other over HTTP, on their gossip ports.
 //!
 //! ```text
 //! cargo run --example sharded_store
 //! ```
 //!
 //! `store.rs` finds the owner of a key, and forwards requests to it. `handover.rs` and `values.rs`
-//! move a value when its owner changes. The other modules are the manual's recipes, which you can
-//! copy as they are. Here four nodes run in one process. One restarts, and one crashes.
+//! move a value when its owner changes. `drain.rs` is the guide's recipe for leaving. Here four nodes
+//! run in one process. One restarts, and one crashes.
 
-mod client;
-mod client_cache;
 mod drain;
-mod endpoints;
 mod handover;
-mod server;
 mod store;
 mod values;
 
@@ -23,8 +18,9 @@ use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use chitchat::ChitchatConfig;
+use chitchat::quic::QuicTransport;
 use chitchat::tls::{TlsConfig, generate_secret};
-use store::{CLUSTER, Error, Node};
+use store::{Error, Node};
 use tokio::time::{sleep, timeout};
 
 const NODES: usize = 4;
@@ -36,20 +32,21 @@ fn say(line: String) {
 
 async fn start(name: &str, running: &[Node], secret: &str) -> Result<Node, Error> {
     let seeds = running.first().map(|seed| seed.gossip.local_addrs()).unwrap_or_default();
-    let config = ChitchatConfig::builder(CLUSTER, name).listen(["127.0.0.1:0"]).seeds(seeds);
-    Node::start(config.build()?, TlsConfig::from_secret(secret)?, say).await
+    let config = ChitchatConfig::builder("store", name).listen(["127.0.0.1:0"]).seeds(seeds);
+    let transport = QuicTransport::new(TlsConfig::from_secret(secret)?);
+    Node::start(chitchat::spawn(config.build()?, transport).await?, say).await
 }
 
 async fn wait_until_all_are_ready(nodes: &[Node]) -> Result<(), Error> {
     for node in nodes {
-        node.wait_for_endpoints(nodes.len()).await?;
+        node.wait_for_ready_nodes(nodes.len()).await?;
     }
     Ok(())
 }
 
 /// Removes the owner of the first key from `nodes`.
 fn take_owner(nodes: &mut Vec<Node>) -> Result<Node, Error> {
-    let owner = nodes[0].store.owners(KEYS[0]).remove(0).0;
+    let owner = nodes[0].store.owners(KEYS[0]).remove(0);
     let position = nodes.iter().position(|node| node.gossip.id().node_id == owner);
     Ok(nodes.remove(position.ok_or("the owner is not one of the nodes")?))
 }

@@ -10,7 +10,7 @@ mod custom_transport;
 mod revocation;
 #[cfg(feature = "tunnel")]
 mod server;
-#[cfg(feature = "quic")]
+#[cfg(all(feature = "http", feature = "quic"))]
 mod sharded_store;
 #[cfg(feature = "tunnel")]
 mod stream_transport;

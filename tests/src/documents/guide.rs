@@ -26,15 +26,24 @@ fn every_link_of_the_guide_has_a_target_in_rustdoc() {
     }
 }
 
+#[test]
+fn the_guide_shows_the_steps_for_a_shutdown_that_are_tested() {
+    let file = include_str!("../../../examples/sharded_store/drain.rs");
+    let is_header = |line: &&str| line.is_empty() || line.starts_with("//!");
+    let code: Vec<_> = file.lines().skip_while(is_header).collect();
+    let page: Vec<_> = GUIDE.lines().collect();
+    assert!(page.windows(code.len()).any(|lines| lines == code), "the guide lacks:\n{file}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_steps_for_a_shutdown_can_be_repeated() {
     let config = ChitchatConfig::builder("c", "n").listen(["10.0.0.1:0"]).tokio_clock();
-    let config = config.initial_key_values([("port", "80")]).build().expect("valid");
+    let config = config.initial_key_values([("ready", "true")]).build().expect("valid");
     let node = chitchat::spawn(config, MemoryNetwork::new(1).transport()).await.expect("a node");
 
     for run in 1..=2 {
         assert_eq!(drain::drain_and_leave(&node, async {}).await, Ok(()), "run {run}");
         assert!(node.is_closed());
-        assert_eq!(node.get("port"), None);
+        assert_eq!(node.get("ready"), None);
     }
 }

@@ -41,9 +41,9 @@ impl Busy {
         let (nodes, keys, changes_per_second) = quick_or_full((5, 100, 100), (10, 20_000, 2_000));
         let builder = ClusterBuilder::new(1, nodes).configure(move |node, config| {
             let shards = (0..keys).map(|number| (shard(node, keys, number), "ready".to_owned()));
-            let port = ("port".to_owned(), "80".to_owned());
+            let ready = ("ready".to_owned(), "true".to_owned());
             // The default of 4,096 is about two seconds of the full load.
-            config.initial_key_values(shards.chain([port])).event_capacity(2 * changes_per_second)
+            config.initial_key_values(shards.chain([ready])).event_capacity(2 * changes_per_second)
         });
 
         let mut cluster = builder.start().await;
@@ -190,7 +190,7 @@ async fn a_slow_handler_sees_every_failure_although_events_are_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shards_are_ranked_only_when_a_port_changes() {
+async fn shards_are_ranked_only_when_readiness_changes() {
     let test = async {
         let mut busy = Busy::start().await;
         let shards: Vec<_> = (0..busy.keys).map(|number| format!("shard/{number}")).collect();

@@ -1,4 +1,7 @@
-//! The manual's recipe for tonic.
+//! A tonic channel to one node. It keeps its connection, so take it from the cache for each call.
+//!
+//! The same connector works with hyper's client. Do not use `HttpsConnectorBuilder`: it panics on a
+//! configuration that has ALPN protocols.
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use tonic::transport::{Channel, Endpoint};

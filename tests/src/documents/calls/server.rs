@@ -1,4 +1,8 @@
-//! An HTTP server for the nodes of the cluster, and nobody else.
+//! An HTTP server for the nodes of the cluster, and nobody else. It needs axum-server's feature
+//! `tls-rustls-no-provider`.
+//!
+//! chitchat logs a warning when a handshake rejects a certificate, at most once a minute per reason.
+//! Clients without a certificate or TLS are reported only to `accept_error_handler`.
 
 use std::{error::Error, net::SocketAddr, sync::Arc};
 

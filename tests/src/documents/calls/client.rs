@@ -1,4 +1,7 @@
-//! An HTTP client that accepts only one node.
+//! An HTTP client that accepts only one node. It needs reqwest's feature `rustls-no-provider`.
+//!
+//! `tls_backend_preconfigured` accepts any type, so mistakes show up only at run time: `build` fails
+//! if you pass an `Arc`, or if reqwest uses a rustls version other than 0.23.
 
 use std::{error::Error, time::Duration};
 
