@@ -17,6 +17,7 @@ mod readers;
 mod report;
 mod states;
 mod steps;
+mod streams;
 mod subject;
 mod workloads;
 mod world;
@@ -63,6 +64,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             print_each(readers::measure(&args)?.into_iter().map(Ok), args.json)
         }
         Command::Index(args) => print_each([index::measure(&args)], args.json),
+        Command::Streams(args) => streams::run(args.scale, &args.only, async || Ok(Vec::new())),
         Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),
     }
 }

@@ -62,3 +62,14 @@ pub(crate) struct Turnover {
     #[arg(long)]
     pub(crate) json: bool,
 }
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Streams {
+    /// Multiplies the duration of each measurement.
+    #[arg(default_value_t = 1.0)]
+    pub(crate) scale: f64,
+
+    /// Selects a link, then a case, then a subject, each by the start of its name. [default: all]
+    #[arg(num_args = 0..=3)]
+    pub(crate) only: Vec<String>,
+}

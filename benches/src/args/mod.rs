@@ -8,7 +8,7 @@ mod readers;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::subject::{MAX_DATAGRAM, MAX_VALUE_IN_DATAGRAM, TransportKind};
-pub(crate) use alone::{States, Steps, Turnover};
+pub(crate) use alone::{States, Steps, Streams, Turnover};
 pub(crate) use broadcasts::Broadcasts;
 pub(crate) use each::{
     Churn, Condition, Converge, Detect, FalseDeaths, Join, Memory, MemoryOf, Peers, ScaleKeys,
@@ -46,6 +46,8 @@ pub(crate) enum Command {
     Readers(Readers),
     /// A node indexes the keys of all others: the CPU time of the guide's index and of `subscribe`.
     Index(Index),
+    /// Streams between two nodes: opening, calls and bulk, compared with plain mutual TLS.
+    Streams(Streams),
 }
 
 #[derive(Clone, Debug, Subcommand)]
