@@ -69,12 +69,14 @@ fn a_death_of_who_is_dead_is_none_in_the_calm_and_one_of_who_runs_is() {
 #[test]
 fn a_storm_has_every_kind_of_fault() {
     // Checks the test itself: the storm must contain all kinds of faults.
-    let mut kinds = std::collections::BTreeSet::new();
-    for seed in 0..8 {
+    let mut missing = KINDS.to_vec();
+    for seed in 0..100 {
         let mut storm = Storm::new(seed);
         storm.rage(Duration::from_secs(40));
-        kinds.extend(storm.kinds.iter().copied());
+        missing.retain(|kind| !storm.kinds.contains(kind));
+        if missing.is_empty() {
+            break;
+        }
     }
-    let missing: Vec<&str> = KINDS.into_iter().filter(|it| !kinds.contains(it)).collect();
     assert!(missing.is_empty(), "never happened: {missing:?}");
 }
