@@ -137,9 +137,10 @@ fn some_tries_of_a_seed_that_stays_silent_come_from_a_new_port() {
     };
     sim.kill(0);
     assert_eq!(fresh_rounds(&mut sim, 8), 0);
-    sim.run_rounds(12);
+    // The node tries its seed in random rounds, and only a try reveals a change.
+    assert!((0..100).any(|_| fresh_rounds(&mut sim, 2) == 1));
     assert_eq!(fresh_rounds(&mut sim, 20), 10);
     sim.start(0);
-    sim.run_rounds(4);
+    assert!((0..100).any(|_| fresh_rounds(&mut sim, 2) == 0));
     assert_eq!(fresh_rounds(&mut sim, 20), 0);
 }
