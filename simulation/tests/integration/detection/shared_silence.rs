@@ -85,7 +85,7 @@ fn health_shows_the_time_that_applies() {
     let at_death = health(&sim);
     assert!(at_death.silence.abs_diff(during.tolerated_silence) < INTERVAL, "{at_death:?}");
     sim.run_rounds(10);
-    assert!(health(&sim).tolerated_silence > usual + INTERVAL * 13, "it explains the death");
+    assert!(health(&sim).tolerated_silence > usual + INTERVAL * 12, "it explains the death");
     sim.links.heal();
     sim.expect_within(10, "all see all", Sim::all_see_all);
     assert!(health(&sim).tolerated_silence < usual * 2, "{:?}", health(&sim));

@@ -165,7 +165,8 @@ fn values_of_a_megabyte_cross_a_slow_link_once() {
 /// The first windows pass this link promptly, so only the progress of the streams reveals it.
 #[test]
 fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
-    Case { slow: Slow::Writer, kbit: 100_000, values: 1, ..USUAL }.check(1);
+    // There are seven readers.
+    Case { slow: Slow::Writer, kbit: 100_000, values: 1, ..USUAL }.check_with_copies(1, 5.0);
 }
 
 #[test]
