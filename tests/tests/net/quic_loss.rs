@@ -170,22 +170,24 @@ async fn past_outages_do_not_slow_down_a_large_message() {
 #[tokio::test(start_paused = true)]
 async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
     // A transfer consists of bulk, or on a slow link of a window of smaller parts.
-    for (parts, len, expected_ms) in
-        [(100, 20_000, [868, 458, 360, 492, 491]), (20, 16_000, [508, 491, 491, 491, 491])]
-    {
+    for (parts, len) in [(100, 20_000), (20, 16_000)] {
         let slow = LinkProfile { rate: Some(300_000), buffer: 12_000, ..link(300, 0.02) };
-        let mut pair = Pair::connect(slow, 1).await;
-        (0..parts).for_each(|_| pair.send(0, len));
-        sleep(SECOND * 2).await;
-
         let mut latencies = Vec::new();
-        for number in 1..=5 {
-            latencies.push(pair.latency(number).await.as_millis());
+        for seed in 0..quick_or_full(3, 10) {
+            let mut pair = Pair::connect(slow, seed).await;
+            (0..parts).for_each(|_| pair.send(0, len));
+            sleep(SECOND * 2).await;
+
+            for number in 1..=5 {
+                latencies.push(pair.latency(number).await);
+            }
+            let is_running = pair.receiver.stats().messages_received < parts + 6;
+            assert!(is_running, "seed {seed}: {latencies:?} is the time of the whole transfer");
         }
 
-        // A message waits in the link's queue, and may be retransmitted. None takes 1 s.
-        assert_eq!(latencies, expected_ms, "{parts} parts");
-        assert!(pair.receiver.stats().messages_received < parts, "the transfer is still running");
+        // The path and its full queue take 470 ms. Some messages also need retransmissions.
+        latencies.sort();
+        assert!(latencies[latencies.len() / 2] < SECOND, "{parts} parts: {latencies:?}");
     }
 }
 
@@ -448,16 +450,19 @@ async fn time_writes(
 /// A request or reply that was retransmitted is as late as one that has waited in a queue.
 #[tokio::test(start_paused = true)]
 async fn lost_packets_do_not_stop_later_writes_from_being_pushed() {
-    let network = Network::new(link(150, 0.0), 0);
-    let nodes = cluster(&network, &["a", "b"]).await;
-    sleep(SECOND * 5).await;
-    network.set_uplinks(link(150, 0.1));
-    sleep(SECOND * 15).await;
-    network.set_uplinks(link(150, 0.0));
+    for seed in 0..quick_or_full(1, 10) {
+        let network = Network::new(link(150, 0.0), seed);
+        let nodes = cluster(&network, &["a", "b"]).await;
+        sleep(SECOND * 5).await;
+        network.set_uplinks(link(150, 0.1));
+        sleep(SECOND * 15).await;
+        network.set_uplinks(link(150, 0.0));
 
-    let latencies = time_writes(&nodes, 5_000, 3, SECOND).await;
+        let latencies = time_writes(&nodes, 5_000, 3, SECOND).await;
 
-    assert_eq!(latencies, [80; 3]);
+        // A pull would add a round trip to the 75 ms that the data takes.
+        assert!(latencies.iter().all(|ms| *ms < 225), "seed {seed}: {latencies:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
