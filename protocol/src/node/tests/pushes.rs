@@ -216,8 +216,9 @@ fn a_push_of_an_unknown_or_dead_node_is_rejected() {
         net.hosts[..3].iter().all(|host| host.node.as_ref().unwrap().members.live() == 2)
     });
     let from = net.hosts[3].addr;
+    let before = net.node(1).counters().rejected_pushes;
     net.inject(1, from, &push);
-    assert_eq!(net.node(1).counters().rejected_pushes, 1);
+    assert_eq!(net.node(1).counters().rejected_pushes, before + 1);
 
     net.stop(2);
     net.start(2, range(2, 2));
