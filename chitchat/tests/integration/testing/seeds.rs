@@ -51,3 +51,31 @@ fn the_seed_of_a_failure_is_printed_and_can_be_replayed_alone() {
     let (passes, text) = run(&[("CHITCHAT_TEST_SEEDS", "many")]);
     assert!(!passes && text.contains("set it to a whole number"), "{text}");
 }
+
+#[test]
+#[ignore = "run by the next one, in a process of its own"]
+fn fails_after_a_start() {
+    for_each_seed(1, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 5).start().await;
+        cluster.until_converged().await;
+        panic!("the run: <{}>", cluster.report());
+    });
+}
+
+#[test]
+fn the_salt_changes_a_run_and_is_printed_but_only_in_this_repository() {
+    let has_hooks = cfg!(feature = "__test-hooks");
+    let run = |salt| {
+        let variables = [("CHITCHAT_SALT", salt)];
+        let output = run_in_a_process(module_path!(), "fails_after_a_start", &variables);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert_eq!(text.contains(&format!("set CHITCHAT_SALT={salt}")), has_hooks, "{text}");
+
+        let (_, rest) = text.split_once("the run: <").expect(&text);
+        rest.split_once("\n>").expect(&text).0.to_owned()
+    };
+
+    let first = run("1");
+    assert_eq!(run("1"), first);
+    assert_eq!(run("2") != first, has_hooks);
+}
