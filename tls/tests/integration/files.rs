@@ -9,7 +9,7 @@ use base64::Engine as _;
 use chitchat_tls::__internal::read_certificates;
 use chitchat_tls::{CaOptions, ClusterCa, PeerRole, TlsConfig, TlsConfigBuilder};
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed};
+use proptest::test_runner::Config;
 use rustls::pki_types::pem::{PemObject as _, SectionKind};
 use tempfile::TempDir;
 
@@ -298,7 +298,7 @@ fn byte_order_marks_indents_missing_line_ends_and_utf16_work() {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: 96, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config { cases: 96, failure_persistence: None, ..Config::default() })]
 
     #[test]
     fn harmless_changes_of_form_never_change_what_is_loaded(forms in prop::collection::vec(form(), 7)) {
