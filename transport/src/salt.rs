@@ -1,7 +1,7 @@
 //! The switch that changes the seeds of all tests in this repository.
 //!
-//! The protocol's tests, the simulation and `tests/support` include this file by its path, because
-//! they cannot depend on this crate. It therefore uses only the standard library.
+//! The crates of test tools include this file by its path, because they cannot depend on this
+//! version of this crate. It therefore uses only the standard library.
 
 use std::sync::LazyLock;
 use std::{env, panic};

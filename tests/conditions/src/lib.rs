@@ -8,8 +8,12 @@ mod host;
 mod identity;
 mod link;
 mod network;
+// By its path, because `explore` builds this crate with older versions of the library.
+#[path = "../../../transport/src/salt.rs"]
+mod salt;
 
 pub use host::{CLUSTER, Host};
 pub use identity::identity;
 pub use link::{Lane, LinkProfile};
 pub use network::{Network, Socket};
+pub use salt::salted;

@@ -15,7 +15,6 @@ use std::task::Waker;
 use std::time::Duration;
 
 use chitchat::quic::__internal::{RawSocket, VirtualNetwork};
-use chitchat::transport::__internal::salted;
 use quinn::ConnectionIdGenerator;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -115,7 +114,7 @@ impl Network {
     #[must_use]
     pub fn new(uplink: LinkProfile, seed: u64) -> Self {
         let state = State {
-            rng: SmallRng::seed_from_u64(salted(seed)),
+            rng: SmallRng::seed_from_u64(crate::salted(seed)),
             hosts: BTreeMap::new(),
             distances: BTreeMap::new(),
             site_links: BTreeMap::new(),

@@ -23,7 +23,7 @@ usage: conditions check [WORD...]    compare the rows that have all these words 
        conditions explore [--against COMMIT|PROGRAM] [--seed N] [--count N] [WORD...]
                                      compare random cases with the last release; words restrict
                                      the cases, such as: fast=all mbit=100..1000 no-drop
-CHITCHAT_SEED_SET=N selects another set of seeds for check and run.";
+CHITCHAT_SALT=N selects other seeds.";
 
 /// The distance between two sets of seeds, which is more than any case uses.
 const SEEDS_PER_SET: u64 = 1_000_000;

@@ -12,7 +12,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// `host.rs`, which starts the nodes, stays its own. Cargo reuses a build by the files' times.
 const COPY_WITH_OUR_CASES: &str = r#"
     copy_release "$1" "$2"
-    tar -c --exclude=host.rs tests/conditions/src | tar -x -C "$2"
+    tar -c --exclude=host.rs tests/conditions/src transport/src/salt.rs | tar -x -C "$2"
 "#;
 
 /// Returns the path of the program for `--against`, which names a file or a commit.
