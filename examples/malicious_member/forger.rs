@@ -136,6 +136,10 @@ impl TransportSender for ForgingSender {
         self.inner.peer_capacity()
     }
 
+    fn max_connections(&self) -> Option<usize> {
+        self.inner.max_connections()
+    }
+
     fn local_addrs(&self) -> Vec<SocketAddr> {
         self.inner.local_addrs()
     }

@@ -115,6 +115,10 @@ impl<S: TransportSender> TransportSender for Inspected<S> {
         self.inner.peer_capacity()
     }
 
+    fn max_connections(&self) -> Option<usize> {
+        self.inner.max_connections()
+    }
+
     fn local_addrs(&self) -> Vec<SocketAddr> {
         self.inner.local_addrs()
     }

@@ -119,6 +119,11 @@ pub struct LinkLimits {
     /// With more live peers, a node gossips with a slowly changing set of half as many, because
     /// other nodes connect to it too (docs/internals/algorithm.md, rule P8).
     pub max_peers: Option<usize>,
+    /// The number of connections above which the transport closes some, or `None` for no limit.
+    ///
+    /// If there is room, a node keeps connections to up to 31 distant peers, so that its writes
+    /// reach them in one hop.
+    pub max_connections: Option<usize>,
 }
 
 impl LinkLimits {
@@ -127,13 +132,24 @@ impl LinkLimits {
 
     /// Creates limits with the given message sizes, for any number of peers.
     pub const fn new(preferred_message_len: usize, max_message_len: usize) -> LinkLimits {
-        LinkLimits { preferred_message_len, max_message_len, max_peers: None }
+        LinkLimits {
+            preferred_message_len,
+            max_message_len,
+            max_peers: None,
+            max_connections: None,
+        }
     }
 
     /// Sets the number of peers that the transport can stay connected to.
     #[must_use]
     pub const fn with_max_peers(self, max_peers: Option<usize>) -> LinkLimits {
         LinkLimits { max_peers, ..self }
+    }
+
+    /// Sets the number of connections above which the transport closes some.
+    #[must_use]
+    pub const fn with_max_connections(self, max_connections: Option<usize>) -> LinkLimits {
+        LinkLimits { max_connections, ..self }
     }
 
     /// Returns whether the transport has congestion control.

@@ -187,6 +187,16 @@ pub trait TransportSender: Send + Sync + 'static {
         None
     }
 
+    /// Returns the number of open connections above which the transport closes some.
+    ///
+    /// The default, `None`, means that there is no limit. The value must be constant.
+    ///
+    /// If there is room, a node exceeds [`peer_capacity`](Self::peer_capacity) by up to 31
+    /// multiplexed connections, so that its writes reach distant peers in one hop.
+    fn max_connections(&self) -> Option<usize> {
+        None
+    }
+
     /// Returns the bound addresses, in the order of [`OpenOptions::listen`].
     ///
     /// Port 0 is replaced by the actual port, but an unspecified address (`0.0.0.0`) stays

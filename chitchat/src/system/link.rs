@@ -39,6 +39,7 @@ impl<S: TransportSender> Sender for S {
     fn limits(&self) -> LinkLimits {
         LinkLimits::new(self.preferred_message_len(), self.max_message_len())
             .with_max_peers(self.peer_capacity())
+            .with_max_connections(self.max_connections())
     }
 
     fn local_addrs(&self) -> Vec<SocketAddr> {

@@ -161,6 +161,10 @@ impl<S: TransportSender> TransportSender for Faulty<Arc<S>> {
         self.inner.peer_capacity()
     }
 
+    fn max_connections(&self) -> Option<usize> {
+        self.inner.max_connections()
+    }
+
     fn local_addrs(&self) -> Vec<SocketAddr> {
         self.inner.local_addrs()
     }

@@ -40,7 +40,7 @@ fn cluster(max_peers: Option<usize>) -> (Partners, Members) {
         }
         members.insert(boot.to_string().into(), member);
     }
-    (Partners::new(&config, max_peers), members)
+    (Partners::new(&config, LinkLimits::default().with_max_peers(max_peers)), members)
 }
 
 fn plan<'a>(

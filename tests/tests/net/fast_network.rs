@@ -1,4 +1,4 @@
-//! The preset for fast networks, with real QUIC on the in-memory network (rule N8).
+//! Direct pushes, with real QUIC on the in-memory network (rule N8).
 
 use std::time::Duration;
 
@@ -65,9 +65,20 @@ async fn cost(quic: &QuicConfig, preset: Preset, rounds: usize) -> Cost {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_the_preset_a_write_takes_one_hop() {
-    let fast = cost(&QuicConfig::default(), ChitchatConfigBuilder::fast_network, 0).await;
-    assert!(fast.mean_latency < MS * 40 && fast.handshakes == 0, "{fast:?}");
+async fn a_write_takes_one_hop_with_and_without_the_preset() {
+    for preset in [ChitchatConfigBuilder::fast_network, ChitchatConfigBuilder::lan] {
+        let cost = cost(&QuicConfig::default(), preset, 0).await;
+        assert!(cost.mean_latency < MS * 40 && cost.handshakes == 0, "{cost:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_nodes_that_cannot_keep_all_connections_do_not_reopen_them() {
+    let mut quic = QuicConfig::default();
+    quic.connections.max_connections = 16;
+
+    let cost = cost(&quic, ChitchatConfigBuilder::lan, 0).await;
+    assert!(cost.handshakes <= 30, "{cost:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,7 +49,8 @@ pub struct ConnectionConfig {
     /// Target number of connections for gossip.
     ///
     /// With more live peers than this, the node dials a slowly changing set of about half as many,
-    /// and other nodes dial it. It also keeps about five more connections open for pushes.
+    /// and other nodes dial it. It also keeps about five more connections open for pushes, or over
+    /// QUIC up to 31 if its peers are distant.
     ///
     /// Default: 12. Limits: 8 to [`max_connections`](Self::max_connections).
     pub gossip_connections: usize,

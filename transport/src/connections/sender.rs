@@ -76,6 +76,10 @@ impl TransportSender for ConnectionSender {
         Some(self.hub.config().gossip_connections)
     }
 
+    fn max_connections(&self) -> Option<usize> {
+        Some(self.hub.config().max_connections)
+    }
+
     fn notary(&self) -> Option<Arc<dyn Notary>> {
         self.notary.clone()
     }

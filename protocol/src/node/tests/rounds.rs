@@ -70,7 +70,7 @@ fn all_are_asked_within_half_an_interval_however_many_they_are() {
     let mut net = Net::with(2, &[range(2, 2); 20]);
     let node = net.node_mut(0);
     node.config.fanout = 16;
-    node.partners = Partners::new(&node.config, None);
+    node.partners = Partners::new(&node.config, node.link.with_max_peers(None));
 
     let (node, now) = in_round(&mut net);
     let mut asked = round_requests(node);

@@ -1,4 +1,6 @@
-//! On a fast network, a node serves its wide group itself (rule N8).
+//! A node serves its wide group itself, on a fast network even with large writes (rule N8).
+
+mod by_default;
 
 use std::time::Duration;
 
@@ -14,6 +16,9 @@ const HOP: Duration = Duration::from_millis(25);
 /// In bytes per second.
 const FAST: u64 = 4 << 20;
 const DEFAULT: u64 = 64 << 10;
+
+/// A node that assumes so few connections neither keeps a wide group nor serves one by default.
+const NARROW: LinkLimits = Sim::CONNECTED.with_max_connections(Some(12));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Transport {
@@ -47,6 +52,14 @@ fn start(sim: &mut Sim, count: usize, link: LinkLimits, rate: u64) -> Duration {
 fn settled(mut sim: Sim, count: usize, rate: u64) -> Sim {
     let link = usual_link(&sim);
     start(&mut sim, count, link, rate);
+    sim.run_rounds(60);
+    sim
+}
+
+/// Returns a cluster without direct pushes, for comparison.
+fn settled_as_tree(mut sim: Sim, count: usize) -> Sim {
+    let link = usual_link(&sim).with_max_connections(NARROW.max_connections);
+    start(&mut sim, count, link, DEFAULT);
     sim.run_rounds(60);
     sim
 }
@@ -160,19 +173,10 @@ fn copies_that_exceed_the_budget_or_one_round_trip_use_the_tree() {
     assert!(from_writer(&nearby) < 12);
 }
 
-#[test]
-fn there_are_no_direct_pushes_up_to_one_mebibyte_per_second() {
-    for rate in [1_024, DEFAULT, 1 << 20] {
-        let mut sim = settled(distant_network(1, Transport::Quic), 20, rate);
-        latency(&mut sim, 10);
-        assert_eq!(direct_pushes(&sim), 0, "{rate}");
-    }
-}
-
 /// No other node helps to keep the connections open.
 #[test]
 fn a_single_fast_node_keeps_reaching_31_others_in_one_hop() {
-    let mut sim = settled(distant_network(1, Transport::Quic), 32, DEFAULT);
+    let mut sim = settled_as_tree(distant_network(1, Transport::Quic), 32);
     sim.kill_process(0);
     sim.reconfigure(0, |config| config.push_bytes_per_second = FAST);
     sim.set_seeds(0, vec![Sim::addr_of(1)]);
@@ -186,18 +190,18 @@ fn a_single_fast_node_keeps_reaching_31_others_in_one_hop() {
 }
 
 #[test]
-fn a_large_cluster_starts_as_fast_as_with_the_default_and_needs_fewer_hops() {
+fn a_large_cluster_starts_as_fast_as_with_the_tree_and_needs_fewer_hops() {
     let count = quick_or_full(50, 100);
-    let run = |rate| {
+    let run = |link, rate| {
         let mut sim = distant_network(1, Transport::Quic);
-        let convergence = start(&mut sim, count, Sim::CONNECTED, rate);
+        let convergence = start(&mut sim, count, link, rate);
         sim.run_rounds(60);
         expect_no_false_death(&sim, rate);
         (convergence, hops(latency(&mut sim, 100)), pushes(&sim).len())
     };
 
-    let (fast_start, fast_hops, fast_pushes) = run(FAST);
-    let (usual_start, usual_hops, _) = run(DEFAULT);
+    let (fast_start, fast_hops, fast_pushes) = run(Sim::CONNECTED, FAST);
+    let (usual_start, usual_hops, _) = run(NARROW, DEFAULT);
     assert!(fast_start <= usual_start * 11 / 10, "{fast_start:?} against {usual_start:?}");
     assert!(fast_hops <= 3 && fast_hops < usual_hops, "{fast_hops} against {usual_hops}");
     assert_eq!(fast_pushes, count - 1);
@@ -287,8 +291,8 @@ fn a_write_spreads_if_its_writer_crashes_halfway_through_the_copies() {
 
 #[test]
 fn frequent_writes_stay_fast_during_a_rolling_restart() {
-    let mean_latency = |rate| {
-        let mut sim = settled(distant_network(1, Transport::Quic), 20, rate);
+    let network = || distant_network(1, Transport::Quic);
+    let mean_latency = |mut sim: Sim| {
         let mut latencies = Vec::new();
         for host in 1..quick_or_full(6, 20) {
             sim.with(host, |node, now| node.leave(now));
@@ -299,31 +303,40 @@ fn frequent_writes_stay_fast_during_a_rolling_restart() {
         }
 
         sim.run_rounds(30);
-        expect_no_false_death(&sim, rate);
+        expect_no_false_death(&sim, "a rolling restart");
         let mean = latencies.iter().sum::<Duration>() / latencies.len() as u32;
         (mean, hops(latency(&mut sim, 100)))
     };
 
-    let (fast, hops_afterwards) = mean_latency(FAST);
-    let (usual, _) = mean_latency(DEFAULT);
-    assert!(fast <= usual, "{fast:?} against {usual:?}");
-    assert_eq!(hops_afterwards, 1);
+    let (by_tree, _) = mean_latency(settled_as_tree(network(), 20));
+    for rate in [FAST, DEFAULT] {
+        let (mean, hops_afterwards) = mean_latency(settled(network(), 20, rate));
+        assert!(mean <= by_tree, "{rate}: {mean:?} against {by_tree:?}");
+        assert_eq!(hops_afterwards, 1, "{rate}");
+    }
 }
 
 #[test]
-fn writes_behind_hubs_and_nat_are_no_slower_than_with_the_default() {
+fn writes_behind_hubs_and_nat_are_no_slower_than_with_the_tree() {
     for transport in [Transport::Quic, Transport::Udp] {
         // Host 0 is the seed and the writer. The others behind NAT cannot reach each other.
         for public in [1, 3, 16] {
-            let slowest = |rate| {
+            let network = || {
                 let mut sim = distant_network(1, transport);
                 sim.links.connections.put_behind_nat(public..20);
-                let mut sim = settled(sim, 20, rate);
+                sim
+            };
+            let slowest = |mut sim: Sim| {
                 let slowest = (0..6).map(|_| latency(&mut sim, 100)).max();
-                expect_no_false_death(&sim, (transport, public, rate));
+                expect_no_false_death(&sim, (transport, public));
                 slowest
             };
-            assert!(slowest(FAST) <= slowest(DEFAULT), "{transport:?}, {public} public nodes");
+
+            let by_tree = slowest(settled_as_tree(network(), 20));
+            for rate in [FAST, DEFAULT] {
+                let direct = slowest(settled(network(), 20, rate));
+                assert!(direct <= by_tree, "{transport:?}, {public} public nodes, {rate}");
+            }
         }
     }
 }
@@ -331,13 +344,17 @@ fn writes_behind_hubs_and_nat_are_no_slower_than_with_the_default() {
 #[test]
 fn a_member_that_the_writer_cannot_reach_gets_writes_through_a_relay() {
     for victim in 1..quick_or_full(4, 20) {
-        let latency = |rate| {
-            let mut sim = settled(distant_network(1, Transport::Quic), 20, rate);
+        let network = || distant_network(1, Transport::Quic);
+        let latency = |mut sim: Sim| {
             sim.links.partition(&[0], &[victim]);
             sim.run_rounds(140);
             latency(&mut sim, 100)
         };
-        assert!(latency(FAST) <= latency(DEFAULT), "node {victim}");
+
+        let by_tree = latency(settled_as_tree(network(), 20));
+        for rate in [FAST, DEFAULT] {
+            assert!(latency(settled(network(), 20, rate)) <= by_tree, "node {victim}, {rate}");
+        }
     }
 }
 
@@ -347,7 +364,7 @@ fn a_push_that_is_wrongly_marked_as_direct_does_not_keep_relays_from_forwarding(
     const MALLORY: HostId = 39;
 
     for_seeds(5, |seed| {
-        let mut sim = settled(distant_network(seed, Transport::Quic), 40, DEFAULT);
+        let mut sim = settled_as_tree(distant_network(seed, Transport::Quic), 40);
         let usual = latency(&mut sim, 100);
         let is_list = |sent: &&Captured| {
             sent.from == Sim::addr_of(MALLORY) && sent.message().header.echo == 0
