@@ -188,6 +188,7 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
         // The path and its full queue take 470 ms. Some messages also need retransmissions.
         latencies.sort();
         assert!(latencies[latencies.len() / 2] < SECOND, "{parts} parts: {latencies:?}");
+        assert!(latencies[latencies.len() - 1] < SECOND * 5, "{parts} parts: {latencies:?}");
     }
 }
 
