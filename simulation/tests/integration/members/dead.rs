@@ -140,7 +140,10 @@ fn some_tries_of_a_seed_that_stays_silent_come_from_a_new_port() {
     // The node tries its seed in random rounds, and only a try reveals a change.
     assert!((0..100).any(|_| fresh_rounds(&mut sim, 2) == 1));
     assert_eq!(fresh_rounds(&mut sim, 20), 10);
+
+    // If it returned as a member first, its address would get no further try.
     sim.start(0);
-    assert!((0..100).any(|_| fresh_rounds(&mut sim, 2) == 0));
+    sim.with(1, |node, now| node.contact(Sim::addr_of(0), now));
+    sim.run_rounds(2);
     assert_eq!(fresh_rounds(&mut sim, 20), 0);
 }
