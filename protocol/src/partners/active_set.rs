@@ -173,17 +173,20 @@ mod tests {
     #[test]
     fn all_members_have_changed_after_as_many_rotations() {
         let all = ids(0..100);
-        let mut rng = StdRng::seed_from_u64(salted(1));
-        let mut set = ActiveSet::default();
-        let first =
-            names(&set.choose(all.iter().collect(), 8, all.len(), Timestamp::ZERO, &mut rng));
-        let mut seen = BTreeSet::new();
-        for step in 1..=8 {
-            let now = Timestamp::ZERO + ACTIVE_SET_ROTATION * step;
-            seen = names(&set.choose(all.iter().collect(), 8, all.len(), now, &mut rng));
-        }
-        // A replaced member may be drawn again, but rarely.
-        assert!(seen.intersection(&first).count() <= 2, "{first:?} {seen:?}");
+        let kept = |seed| {
+            let mut rng = StdRng::seed_from_u64(salted(seed));
+            let mut set = ActiveSet::default();
+            let mut after = |rotations: u32| {
+                let now = Timestamp::ZERO + ACTIVE_SET_ROTATION * rotations;
+                names(&set.choose(all.iter().collect(), 8, all.len(), now, &mut rng))
+            };
+            let sets: Vec<_> = (0..=8).map(&mut after).collect();
+            sets[8].intersection(&sets[0]).count()
+        };
+
+        // Of the 800 members, 64 are drawn again on average. A seat that stays would add 100.
+        let kept: usize = (0..100).map(kept).sum();
+        assert!(kept < 110, "{kept}");
     }
 
     #[test]

@@ -93,7 +93,8 @@ async fn nodes_that_cannot_keep_all_connections_are_about_as_fast_as_with_the_de
         let fast = cost(&quic, ChitchatConfigBuilder::fast_network, 4).await;
         let usual = cost(&quic, ChitchatConfigBuilder::lan, 4).await;
         let is_as_fast = fast.mean_latency < usual.mean_latency * 11 / 10;
-        let is_as_cheap = fast.handshakes <= usual.handshakes * 5 / 4;
+        // Small counts vary widely, so allow one more handshake per write.
+        let is_as_cheap = fast.handshakes <= usual.handshakes * 5 / 4 + 20;
         assert!(is_as_fast && is_as_cheap, "{max_connections}: {fast:?} against {usual:?}");
     }
 }

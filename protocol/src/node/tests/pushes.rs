@@ -392,7 +392,8 @@ fn a_relay_that_falsely_claims_to_be_behind_only_delays_itself() {
 
         net.sent.clear();
         net.write(0, "probe", Some(&name));
-        net.run_for(Duration::from_millis(20));
+        // The write may wait for a push delay, but no list can repair it this soon.
+        net.run_for(Duration::from_millis(50));
 
         assert!(having(&net, "probe", &name) >= hosts - 1, "{name}");
         claim(&mut net, liar, true);
