@@ -143,6 +143,19 @@ fn a_slow_start_does_not_make_a_lan_look_distant() {
 }
 
 #[test]
+fn a_lack_of_cpu_time_does_not_make_a_lan_look_distant() {
+    let mut sim = quic_network(MS);
+    start(&mut sim, 32, Sim::CONNECTED, DEFAULT);
+
+    // All hosts share a machine that runs them only every 37 ms.
+    for _ in 0..800 {
+        (0..32).for_each(|host| sim.stop_for(host, 37 * MS));
+        sim.run_for(37 * MS);
+    }
+    assert_matches!(connections_per_node(&sim), 0..=20);
+}
+
+#[test]
 fn the_connections_follow_the_distance_when_it_changes_and_changes_back() {
     let mut sim = settled(quic_network(2 * MS), 32, DEFAULT);
 
