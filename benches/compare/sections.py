@@ -163,10 +163,10 @@ def hundred(is_smoke: bool) -> list[Job]:
 
 
 def sizes(is_smoke: bool) -> list[Job]:
-    """These clusters mostly wait for the network, so about twenty run at a time."""
+    """These clusters mostly wait for the network, so about ten run at a time."""
     return [
-        *alternate(SIZES, {**PAIRS, "quic": 5, "original": 3}, gap=2.5, is_smoke=is_smoke),
-        *alternate(LOSSY, PAIRS, gap=2.5, is_smoke=is_smoke),
+        *alternate(SIZES, {**PAIRS, "quic": 5, "original": 3}, gap=5, is_smoke=is_smoke),
+        *alternate(LOSSY, PAIRS, gap=5, is_smoke=is_smoke),
     ]
 
 
