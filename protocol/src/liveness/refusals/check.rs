@@ -239,7 +239,7 @@ impl Check {
     pub(super) fn step(&mut self, inputs: &Inputs<'_>, interval: Duration, now: Timestamp) -> Step {
         match self {
             Check::Asking(evidence, requests) => {
-                let step = requests.step(inputs, interval, now);
+                let step = requests.step(evidence, inputs, interval, now);
                 if step == Step::Refused {
                     *self = Check::Refused(*evidence, Refusal::new(inputs, now));
                 }
@@ -256,7 +256,13 @@ impl Requests {
         Requests { refused: Vec::new(), has_progressed: false, count: 0, sent_at: Timestamp::MIN };
 
     /// Decides whether to send another request, to wait, or to conclude (rule R1).
-    fn step(&mut self, inputs: &Inputs<'_>, interval: Duration, now: Timestamp) -> Step {
+    fn step(
+        &mut self,
+        evidence: &Evidence,
+        inputs: &Inputs<'_>,
+        interval: Duration,
+        now: Timestamp,
+    ) -> Step {
         let mut remaining = inputs.addrs.clone();
         remaining.retain(|addr| !self.refused.contains(addr));
         let have_all_refused = remaining.is_empty() && !inputs.addrs.is_empty();
@@ -268,7 +274,9 @@ impl Requests {
             return Step::Wait(self.sent_at + pause);
         }
 
-        if have_all_refused && self.count >= MIN_REQUESTS {
+        // A message from the member may have opened a gateway that refused the earlier requests.
+        let is_current = self.sent_at >= evidence.heard_at;
+        if have_all_refused && is_current && self.count >= MIN_REQUESTS {
             return Step::Refused;
         }
         if !is_refusing && self.count >= MAX_REQUESTS {

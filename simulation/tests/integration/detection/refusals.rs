@@ -372,6 +372,36 @@ fn gateways_that_refuse_strangers_get_no_node_behind_them_marked_dead() {
 }
 
 #[test]
+fn a_gateway_that_opens_after_the_last_request_of_a_check_does_not_count_as_closed() {
+    let is_check = |sent: &&Captured| {
+        let Content::Gossip(Gossip { have: Some(digest), .. }) = sent.message().content else {
+            return false;
+        };
+        let is_to_gateway = (sent.from, sent.to) == (Sim::addr_of(1), Sim::addr_of(2));
+        is_to_gateway && sent.is_request() && digest.heartbeats.cells.is_empty()
+    };
+    let checks = |sim: &Sim| sim.tap.iter().flatten().filter(is_check).count();
+
+    for_seeds(8, |seed| {
+        let mut sim = settled(seed, 3, true);
+        sim.tap = Some(Vec::new());
+        sim.links.rejected.insert((1, 2));
+        sim.set(1, "word", "refused");
+        for _ in 0..1_000 {
+            if checks(&sim) < 2 {
+                sim.run_for(Duration::from_millis(2));
+            }
+        }
+        assert_eq!(checks(&sim), 2);
+
+        sim.links.rejected.clear();
+        sim.set(2, "word", "opens the gateway");
+        sim.run_for(Duration::from_millis(30));
+        assert!(!is_port_closed(&sim, 1, 2));
+    });
+}
+
+#[test]
 fn forged_refusals_mark_nobody_dead_and_cost_little() {
     for_seeds_at_least(2, 8, |seed| {
         let count = 2 + seed as usize % 4 * 2;
