@@ -10,8 +10,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::balancer::Balancer;
+use crate::chance::salted;
 use crate::events::Queue;
-use crate::salt::salted;
 use crate::streams::Stream;
 use crate::{Captured, Checker, Host, HostId, Links, LivenessChecker, SimCa, Traffic};
 

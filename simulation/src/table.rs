@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use crate::chance::repetitions;
 use crate::seeds::worker_thread;
 
 /// A figure for which lower is better.
@@ -20,6 +21,13 @@ pub struct Column {
     pub factor: f64,
     /// It may then grow by this amount.
     pub slack: f64,
+}
+
+impl Column {
+    /// Returns whether the figure has no margin, so that chance does not excuse a higher one.
+    fn counts_faults(&self) -> bool {
+        self.factor <= 1.0 && self.slack <= 0.0
+    }
 }
 
 /// A file of recorded figures.
@@ -71,19 +79,38 @@ impl Table {
     /// figures for the chosen ones.
     pub fn run(&'static self, all: &[&str], chosen: &[&str], measure: impl Fn(&str) -> Row + Sync) {
         let text = self.read();
-        let measured = on_two_threads(chosen, measure);
         if self.is_rewritten() {
+            let measured = on_two_threads(chosen, measure);
             let text = self.updated(&text, all, &measured);
             std::fs::write(self.path, text).expect("the table is written");
             return;
         }
 
+        let measured = on_two_threads(chosen, |case| self.confirmed(&text, || measure(case)));
         let complaints = self.complaints(&text, &measured);
         assert!(
             complaints.is_empty(),
             "{complaints}\nIf that is a good trade, run again with {}=1.",
             self.write_variable
         );
+    }
+
+    /// Measures a case. If it seems worse than in `text`, returns the medians of several runs.
+    fn confirmed(&'static self, text: &str, measure: impl Fn() -> Row) -> Row {
+        let first = measure();
+        let recorded = self.recorded(text, &first.case);
+        if recorded.is_none_or(|recorded| first.worse_than(&recorded).is_empty()) {
+            return first;
+        }
+
+        let rows: Vec<Row> = [first].into_iter().chain(repetitions(measure)).collect();
+        let typical = |(index, column): (usize, &Column)| {
+            let mut figures: Vec<f64> = rows.iter().map(|row| row.figures[index]).collect();
+            figures.sort_by(f64::total_cmp);
+            figures[if column.counts_faults() { rows.len() - 1 } else { rows.len() / 2 }]
+        };
+        let figures: Vec<f64> = self.columns.iter().enumerate().map(typical).collect();
+        Row { figures, case: rows[0].case.clone(), ..rows[0] }
     }
 
     fn read(&self) -> String {
@@ -192,6 +219,21 @@ mod tests {
         assert_eq!(complaints("a", 21.0), "");
         assert_eq!(complaints("a", 22.0), "\na |     10\na |     22  worse: time\n");
         assert_eq!(complaints("c", 1.0), "\nc |      1  not recorded\n");
+    }
+
+    #[test]
+    fn other_seeds_can_refute_a_worse_time_but_no_fault() {
+        static WITH_FAULTS: Table = Table {
+            columns: &[
+                Column { name: "time", decimals: 0, factor: 2.0, slack: 1.0 },
+                Column { name: "faults", decimals: 0, factor: 1.0, slack: 0.0 },
+            ],
+            ..TABLE
+        };
+        let runs = [[99.0, 1.0], [12.0, 0.0], [50.0, 0.0], [11.0, 0.0], [10.0, 0.0]];
+        let runs = std::cell::RefCell::new(runs.into_iter());
+        let measure = || WITH_FAULTS.row("a", &runs.borrow_mut().next().unwrap());
+        assert_eq!(WITH_FAULTS.confirmed(TEXT, measure).figures, [12.0, 1.0]);
     }
 
     #[test]
