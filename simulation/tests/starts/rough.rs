@@ -1,6 +1,7 @@
 //! Nodes start at random times on busy hosts, and some leave, crash or restart early (rule P14).
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chitchat_protocol::{SeedFacts, Timestamp};
@@ -15,6 +16,8 @@ use crate::harness::{MS, SECOND};
 const ROUGH_TIME: Duration = Duration::from_secs(14);
 /// A member that has started this much earlier than a node is its elder.
 const ELDER_LEAD: Duration = Duration::from_secs(3);
+/// The minute for which a node waits for a lost elder, and the time to notice that loss.
+const LONGEST_WAIT: Duration = Duration::from_secs(70);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
@@ -47,6 +50,10 @@ struct Case {
     closed: BTreeSet<HostId>,
     /// The hosts whose view has been checked since their last start.
     checked: BTreeSet<HostId>,
+    /// The hosts that had not reached some seed when that was synced.
+    missed_by_seed: BTreeSet<HostId>,
+    /// Whether one of the exceptions of rule P14 has applied, which must be rare.
+    is_exception: bool,
 }
 
 impl Case {
@@ -86,8 +93,18 @@ impl Case {
         let closed: BTreeSet<_> = (0..hosts).filter(|_| rng.random_bool(0.5)).collect();
         closed.iter().for_each(|host| sim.kill_process(*host));
 
-        let started_at = vec![Timestamp::MAX; hosts];
-        Case { sim, rng, seeds, fates, actions, started_at, closed, checked: BTreeSet::new() }
+        Case {
+            sim,
+            rng,
+            seeds,
+            fates,
+            actions,
+            started_at: vec![Timestamp::MAX; hosts],
+            closed,
+            checked: BTreeSet::new(),
+            missed_by_seed: BTreeSet::new(),
+            is_exception: false,
+        }
     }
 
     fn running(&self) -> Vec<HostId> {
@@ -153,16 +170,33 @@ impl Case {
     }
 
     /// Checks that a node that has just been synced lists each elder that runs throughout.
-    fn check_view(&self, host: HostId) {
-        for other in (0..self.fates.len()).filter(|other| self.fates[*other] == Fate::Stays) {
-            let is_listed = self.sim.host(host).status_of(self.sim.host(other).node_id()).is_some();
+    ///
+    /// The exception is an elder that has not reached a new seed within six intervals.
+    fn check_view(&mut self, host: HostId) {
+        let is_missing =
+            |other: &HostId| self.fates[*other] == Fate::Stays && !self.lists(host, *other);
+        let missing: Vec<HostId> = (0..self.fates.len()).filter(is_missing).collect();
+        if host < self.seeds {
+            self.missed_by_seed.extend(&missing);
+        }
+
+        for other in missing {
+            let is_elder = self.is_elder(other, host);
+            let mut seeds = self.running().into_iter().filter(|seed| *seed < self.seeds);
+            let is_late =
+                self.missed_by_seed.contains(&other) || seeds.any(|seed| !self.lists(seed, other));
+            self.is_exception |= is_elder;
             assert!(
-                is_listed || !self.is_elder(other, host),
+                !is_elder || is_late,
                 "host {host} is synced without host {other} at {}{}",
                 self.sim.now(),
                 self.sim.trace()
             );
         }
+    }
+
+    fn lists(&self, host: HostId, other: HostId) -> bool {
+        self.sim.host(host).status_of(self.sim.host(other).node_id()).is_some()
     }
 
     fn is_elder(&self, other: HostId, host: HostId) -> bool {
@@ -172,10 +206,13 @@ impl Case {
     /// Whether a node is alone, and has never met a seed that is silent. It cannot tell whether that
     /// seed's cluster is running, so it has to keep waiting.
     fn awaits_unknown_seed(&self, host: HostId) -> bool {
-        let is_unknown =
-            |seed| self.sim.host(host).status_of(self.sim.host(seed).node_id()).is_none();
         let mut silent = (0..self.seeds).filter(|seed| self.fates[*seed] == Fate::FallsSilent);
-        self.running() == [host] && silent.any(is_unknown)
+        self.running() == [host] && silent.any(|seed| !self.lists(host, seed))
+    }
+
+    /// Whether a node is alone, and may have heard of a member whose state it has never received.
+    fn awaits_lost_state(&self, host: HostId) -> bool {
+        self.running() == [host] && (0..self.fates.len()).any(|other| !self.lists(host, other))
     }
 
     fn unsynced(&self) -> Option<HostId> {
@@ -191,6 +228,8 @@ impl Case {
 
 #[test]
 fn every_node_is_synced_soon_after_the_calm_and_only_with_its_elders() {
+    let [runs, exceptions] = [0; 2].map(AtomicU64::new);
+
     // The quick run takes a tenth of this number.
     for_seeds(quick_or_full(300, 1_000), |seed| {
         let mut case = Case::new(seed);
@@ -201,15 +240,29 @@ fn every_node_is_synced_soon_after_the_calm_and_only_with_its_elders() {
         }
 
         case.sim.links = Links::default();
-        let limit = if case.has_elder_fallen_silent() { 70 * SECOND } else { 30 * SECOND };
+        let usual_time = if case.has_elder_fallen_silent() { LONGEST_WAIT } else { 30 * SECOND };
         while let Some(host) = case.unsynced() {
+            // A node also waits that long for a member that only seemed older, or has restarted.
+            let waited = case.sim.now().since(calm_at);
+            case.is_exception |= waited >= usual_time;
+            if waited >= LONGEST_WAIT && case.awaits_lost_state(host) {
+                break;
+            }
+
             assert!(
-                case.sim.now() < calm_at + limit,
+                waited < LONGEST_WAIT,
                 "host {host} is not synced, with {} seeds: {}",
                 case.seeds,
                 case.sim.describe()
             );
             case.step();
         }
+
+        runs.fetch_add(1, Ordering::Relaxed);
+        exceptions.fetch_add(case.is_exception.into(), Ordering::Relaxed);
     });
+
+    // They occur in about one of 500 runs.
+    let [runs, exceptions] = [runs, exceptions].map(AtomicU64::into_inner);
+    assert!(exceptions <= 2 + runs / 100, "{exceptions} exceptions in {runs} runs");
 }
