@@ -66,8 +66,9 @@ async fn cost(quic: &QuicConfig, preset: Preset, rounds: usize) -> Cost {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_takes_one_hop_with_and_without_the_preset() {
-    for preset in [ChitchatConfigBuilder::fast_network, ChitchatConfigBuilder::lan] {
-        let cost = cost(&QuicConfig::default(), preset, 0).await;
+    let presets: [Preset; 2] = [ChitchatConfigBuilder::lan, ChitchatConfigBuilder::fast_network];
+    for preset in quick_or_full(&presets[..1], &presets) {
+        let cost = cost(&QuicConfig::default(), *preset, 0).await;
         assert!(cost.mean_latency < MS * 40 && cost.handshakes == 0, "{cost:?}");
     }
 }
@@ -91,7 +92,7 @@ async fn nodes_that_cannot_keep_all_connections_are_about_as_fast_as_with_the_de
         quic.connections.max_connections = max_connections;
 
         let fast = cost(&quic, ChitchatConfigBuilder::fast_network, 4).await;
-        let usual = cost(&quic, ChitchatConfigBuilder::lan, 4).await;
+        let usual = cost(&quic, ChitchatConfigBuilder::lan, quick_or_full(0, 4)).await;
         let is_as_fast = fast.mean_latency < usual.mean_latency * 11 / 10;
         // Small counts vary widely, so allow one more handshake per write.
         let is_as_cheap = fast.handshakes <= usual.handshakes * 5 / 4 + 20;

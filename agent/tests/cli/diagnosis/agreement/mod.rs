@@ -6,6 +6,7 @@ mod in_memory;
 
 use std::collections::BTreeSet;
 
+use chitchat_test_support::size::is_full_run;
 use serde_json::Value;
 
 use self::displays::Displays;
@@ -21,15 +22,16 @@ fn variants(name: &str) -> BTreeSet<String> {
     variants
 }
 
-/// In one browser, because each is expensive.
+/// In one browser, because each is expensive. The quick run only has the cases with real agents.
 #[tokio::test]
 async fn all_displays_agree_on_each_problem_and_on_each_cause_of_a_status() {
     let mut displays = Displays::start().await;
 
     agents::check(&mut displays).await;
-    in_memory::check(&mut displays).await;
-
-    assert_eq!(displays.problems, variants("ProblemKind"));
-    assert_eq!(displays.causes, variants("StatusCause"));
+    if is_full_run() {
+        in_memory::check(&mut displays).await;
+        assert_eq!(displays.problems, variants("ProblemKind"));
+        assert_eq!(displays.causes, variants("StatusCause"));
+    }
     displays.end().await;
 }
