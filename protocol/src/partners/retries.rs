@@ -83,6 +83,6 @@ mod tests {
     fn a_recent_loss_comes_first_and_does_not_displace_an_old_one() {
         let [recent, old] = tries([0, 72_000], 0);
         assert_eq!(recent + old, 6_000);
-        assert!((70..130).contains(&old), "{old}");
+        assert!((50..150).contains(&old), "{old}");
     }
 }

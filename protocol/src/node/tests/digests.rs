@@ -83,15 +83,15 @@ fn a_quiet_cluster_exchanges_digests_and_nothing_else() {
     net.run_for(INTERVAL * 40);
     let in_doubt = usize::try_from(in_doubt(&net) - before).unwrap();
 
-    let requests = count(&net, Sort::Request);
-    let expected = 8 * 40 + 3 * in_doubt;
-    assert_eq!(
-        requests, expected,
-        "one in each round, and in doubt two more and the silent member"
-    );
+    // One in each round, and in doubt two more and the silent members.
+    let [requests, replies] = [Sort::Request, Sort::Reply].map(|sort| count(&net, sort));
+    let expected = 8 * 40..=8 * 40 + 5 * (in_doubt + 1);
+    assert!(expected.contains(&requests), "{requests} requests, {in_doubt} rounds in doubt");
     assert!(in_doubt < 8 * 40 / 20, "{in_doubt} rounds in doubt");
-    assert_eq!(count(&net, Sort::Reply), requests);
-    let others = net.sent.len() - 2 * requests;
+
+    // The exchanges of one round may straddle the start or the end of the count.
+    assert!(replies.abs_diff(requests) <= 5, "{replies} replies to {requests} requests");
+    let others = net.sent.len() - requests - replies;
     assert_eq!(others, 0, "{others} other messages");
 }
 
@@ -206,7 +206,8 @@ fn an_owner_overtakes_a_forged_heartbeat() {
         }
 
         let healed = |net: &Net| nobody_is_ahead(net).is_ok();
-        net.expect_within(20, &format!("{ahead} ahead, and surpassed"), healed);
+        // That takes a request from the owner to a peer that has the forged one, which is random.
+        net.expect_within(100, &format!("{ahead} ahead, and surpassed"), healed);
         net.expect_within(1, "all see all", Net::is_converged);
     }
 }

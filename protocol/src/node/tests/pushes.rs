@@ -392,10 +392,15 @@ fn a_relay_that_falsely_claims_to_be_behind_only_delays_itself() {
 
         net.sent.clear();
         net.write(0, "probe", Some(&name));
-        // The write may wait for a push delay, but no list can repair it this soon.
-        net.run_for(Duration::from_millis(50));
+        // Under this load, the writer may batch its writes.
+        let deadline = net.now + INTERVAL;
+        while pushes(&net).all(|sent| sent.from != 0) && net.now < deadline {
+            net.run_for(Duration::from_millis(1));
+        }
+        net.run_for(Duration::from_millis(20));
 
-        assert!(having(&net, "probe", &name) >= hosts - 1, "{name}");
+        let reached = having(&net, "probe", &name);
+        assert!(reached >= hosts - 1, "{name}: {reached} nodes");
         claim(&mut net, liar, true);
     }
 }

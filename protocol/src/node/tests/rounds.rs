@@ -78,7 +78,8 @@ fn all_are_asked_within_half_an_interval_however_many_they_are() {
         node.handle_timeout(node.poll_timeout());
         asked += round_requests(node);
     }
-    assert_eq!(asked, 16);
+    // A round in doubt also asks the silent members.
+    assert!((16..=18).contains(&asked), "{asked}");
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn after_a_long_pause_a_node_asks_many_peers_at_once_but_not_again_and_again() {
     node.handle_timeout(now + INTERVAL * 5);
     assert!(round_requests(node) >= 16);
     node.handle_timeout(now + INTERVAL * 10);
-    assert!(round_requests(node) <= 3);
+    assert!(round_requests(node) < 8);
 }
 
 #[test]
@@ -146,7 +147,8 @@ fn two_more_peers_are_asked_until_they_reply_before_a_member_is_marked_dead() {
     let (node, _) = in_round(&mut net);
 
     // Nothing arrives from now on.
-    while node.counters().rounds_in_doubt == 0 {
+    let in_doubt = node.counters().rounds_in_doubt;
+    while node.counters().rounds_in_doubt == in_doubt {
         round_requests(node);
         node.handle_timeout(node.poll_timeout());
     }

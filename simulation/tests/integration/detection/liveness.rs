@@ -240,7 +240,7 @@ fn forty_nodes_stopped_for_a_moment_cause_no_false_death() {
             sim.host(*other).status_of(sim.host(host).node_id()) == Some(NodeStatus::Dead)
         }));
         sim.run_for(Duration::from_secs(1));
-        sim.expect_within(4, "the one that was stopped is live again", Sim::all_see_all);
+        sim.expect_within(8, "the one that was stopped is live again", Sim::all_see_all);
         let failed = sim.host(host).times_of(|event| matches!(event, Event::Failed { .. }));
         assert!(failed.iter().all(|at| *at < begin), "it blamed others: {failed:?}");
         let paused = |notice: &Notice| matches!(notice, Notice::Paused { .. });

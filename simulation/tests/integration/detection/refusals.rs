@@ -164,6 +164,8 @@ fn messages_of_the_next_run_do_not_answer_the_check_of_a_crashed_one() {
         next_run.verified = Some("node-3".into());
         next_run.incarnation.generation_id = sim.wall_clock();
         sim.kill_process(3);
+        // Rounds alone might not contact the crashed run in time.
+        sim.set(0, "key", "value");
 
         for _ in 0..3 * 10 {
             for host in 0..3 {
@@ -435,6 +437,8 @@ fn the_word_of_a_peer_alone_marks_nobody_dead_and_spreads_no_further() {
     let deaths = sim.false_deaths_since(Timestamp::MIN);
     assert!(deaths.is_empty(), "{deaths:?}");
     sim.kill_process(11);
+    // Rounds alone might not contact it in time.
+    sim.set(0, "key", "value");
     let others = || (0..11).filter(|host| *host != 1);
     let is_noticed = |sim: &Sim| others().all(|host| !sim.host(host).lists_live("node-11"));
     sim.expect_within(4, "a real crash is still noticed", is_noticed);

@@ -56,21 +56,24 @@ fn write_batch(sim: &mut Sim, (count, len): (usize, usize), ttls: &[Duration]) {
     sim.with(OWNER, |node, now| node.apply_batch(&batch, now)).expect("valid writes");
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Gain,
+    Loss,
+}
+
 /// Returns how many keys with this time to live a host has gained or lost at each point in time.
-fn changes(sim: &Sim, host: HostId, ttl: Duration) -> BTreeMap<Timestamp, isize> {
+fn changes(sim: &Sim, host: HostId, ttl: Duration) -> BTreeMap<(Timestamp, Change), usize> {
     let suffix = format!("/{}", ttl.as_millis());
     let mut changes = BTreeMap::new();
 
     for (at, event) in &sim.host(host).events {
-        match event {
-            Event::KeySet { key, .. } if key.ends_with(&suffix) => {
-                *changes.entry(*at).or_default() += 1;
-            }
-            Event::KeyDeleted { key, .. } if key.ends_with(&suffix) => {
-                *changes.entry(*at).or_default() -= 1;
-            }
-            _ => {}
-        }
+        let change = match event {
+            Event::KeySet { key, .. } if key.ends_with(&suffix) => Change::Gain,
+            Event::KeyDeleted { key, .. } if key.ends_with(&suffix) => Change::Loss,
+            _ => continue,
+        };
+        *changes.entry((*at, change)).or_default() += 1;
     }
     changes
 }
@@ -92,8 +95,11 @@ fn expect_atomic_expiry(is_owner_running: bool) {
 
         for (host, _) in sim.running() {
             for ttl in ttls {
-                let (times, steps): (Vec<_>, Vec<_>) = changes(&sim, host, ttl).into_iter().unzip();
-                assert_eq!(steps, [count as isize, -(count as isize)], "host {host}: {times:?}");
+                let changes = changes(&sim, host, ttl).into_iter();
+                let (times, steps): (Vec<_>, Vec<_>) =
+                    changes.map(|((at, change), keys)| (at, (change, keys))).unzip();
+                let expected = [(Change::Gain, count), (Change::Loss, count)];
+                assert_eq!(steps, expected, "host {host}: {times:?}");
 
                 // The time in transit is the only extension.
                 let lifetime = written_at + ttl..=times[0] + ttl + host as u32 * MS;
@@ -126,7 +132,7 @@ fn a_batch_that_expires_during_its_transfer_appears_entirely_or_not_at_all() {
         for host in 0..HOSTS {
             for ttl in &ttls {
                 let changes = changes(&sim, host, *ttl);
-                let is_atomic = changes.values().all(|step| step.unsigned_abs() == count);
+                let is_atomic = changes.values().all(|keys| *keys == count);
                 assert!(is_atomic, "host {host}, {ttl:?}: {changes:?}");
             }
         }

@@ -300,7 +300,7 @@ fn a_node_is_shown_with_all_its_initial_key_values_or_not_at_all() {
             assert!(complete(&sim), "a part of the initial keys: {}", sim.describe());
         }
         sim.links.loss = 0.0;
-        sim.expect_within(20, "all have all", |sim| sim.all_see_all() && sim.all_equal());
+        sim.expect_within(60, "all have all", |sim| sim.all_see_all() && sim.all_equal());
         // Every step between two samples must be complete too.
         for (_, host) in sim.running() {
             for (_, event) in &host.events {

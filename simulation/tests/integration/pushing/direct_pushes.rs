@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use chitchat_protocol::message::{Content, Gossip, Message};
 use chitchat_protocol::{LinkLimits, NodeStatus};
-use chitchat_simulation::{Bottleneck, Captured, HostId, Sim, for_seeds, quick_or_full, text_of};
+use chitchat_simulation::{
+    Bottleneck, Captured, HostId, Sim, for_seeds, quick_or_full, text_of, usually,
+};
 
 use crate::networks::topologies::{expect_no_false_death, network};
 
@@ -115,12 +117,15 @@ fn direct_pushes(sim: &Sim) -> usize {
     pushes(sim).iter().filter(|(_, push)| push.part.index == 1).count()
 }
 
+/// Over UDP, a member that has not replied for a while gets the write through a relay.
 #[test]
 fn a_small_write_takes_one_hop_and_one_push_per_node_over_quic_and_udp() {
     for transport in [Transport::Quic, Transport::Udp] {
-        let mut sim = settled(distant_network(1, transport), 20, FAST);
-        assert_eq!(hops(latency(&mut sim, 100)), 1, "{transport:?}");
-        assert_eq!(pushes(&sim).len(), 19, "{transport:?}");
+        usually(|| {
+            let mut sim = settled(distant_network(1, transport), 20, FAST);
+            assert_eq!(hops(latency(&mut sim, 100)), 1, "{transport:?}");
+            assert_eq!(pushes(&sim).len(), 19, "{transport:?}");
+        });
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::Counters;
-use chitchat_simulation::{Bottleneck, HostId, Sim, first_cases, text_of};
+use chitchat_simulation::{Bottleneck, HostId, Sim, first_cases, text_of, usually};
 
 use crate::networks::topologies::{expect_no_false_death, network, start};
 
@@ -28,22 +28,29 @@ fn expect_write_within(sim: &mut Sim, writer: HostId, len: usize, time: Duration
     assert!(sim.all_have(all, &format!("node-{writer}"), "key", Some(&value)), "{len} bytes");
 }
 
+/// A round can overtake a push, and cause a pull.
 #[test]
 fn a_connection_pushes_what_a_datagram_has_to_offer() {
-    for (has_connections, len, is_offered, is_pulled) in [
-        (true, 8_000, false, false),
-        (true, 16_500, true, false),
-        (false, 1_000, false, false),
-        (false, 8_000, true, true),
-    ] {
-        let mut sim = settled(network(1, has_connections), 25);
-        let offers = total(&sim, |counters| counters.pushes_offered);
-        let pulls = total(&sim, |counters| counters.pulls);
+    usually(|| {
+        for (has_connections, len, is_offered, is_pulled) in [
+            (true, 8_000, false, false),
+            (true, 16_500, true, false),
+            (false, 1_000, false, false),
+            (false, 8_000, true, true),
+        ] {
+            let mut sim = settled(network(1, has_connections), 25);
+            let offers = total(&sim, |counters| counters.pushes_offered);
+            let pulls = total(&sim, |counters| counters.pulls);
 
-        expect_write_within(&mut sim, 3, len, 40 * MS);
-        assert_eq!(total(&sim, |counters| counters.pushes_offered) > offers, is_offered, "{len}");
-        assert_eq!(total(&sim, |counters| counters.pulls) > pulls, is_pulled, "{len} bytes");
-    }
+            expect_write_within(&mut sim, 3, len, 40 * MS);
+            assert_eq!(
+                total(&sim, |counters| counters.pushes_offered) > offers,
+                is_offered,
+                "{len}"
+            );
+            assert_eq!(total(&sim, |counters| counters.pulls) > pulls, is_pulled, "{len} bytes");
+        }
+    });
 }
 
 #[test]

@@ -599,9 +599,14 @@ fn a_peer_can_have_a_request_repeated_only_once_for_another_member_set() {
         Content::Gossip(Gossip { have: Some(have), .. }) => matches!(have.scope, Scope::Set { .. }),
         _ => false,
     };
-    let find = |sim: &Sim| requests_to(&puppet, sim).find(names_a_set).cloned();
-    sim.run_until(Duration::from_secs(2), |sim| find(sim).is_some());
-    let request = find(&sim).expect("a request");
+    let find = |puppet: &Puppet, sim: &Sim| requests_to(puppet, sim).find(names_a_set).cloned();
+    for _ in 0..20 {
+        if find(&puppet, &sim).is_none() {
+            puppet.beat(&mut sim, 0);
+            sim.run_until(Duration::from_secs(1), |sim| find(&puppet, sim).is_some());
+        }
+    }
+    let request = find(&puppet, &sim).expect("a request");
     let have = Some(Digest { scope: Scope::UnknownSet, ..Digest::default() });
     let gossip = Gossip { is_reply: true, have, ..Gossip::default() };
     let echo = request.message().header.nonce;

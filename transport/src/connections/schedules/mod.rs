@@ -134,7 +134,7 @@ fn each_check_fails_on_a_broken_transport() {
         (Defect::NeverDialsPreferred, Check::Settles),
         (Defect::LosesMessages, Check::MessagesArrive),
     ] {
-        let is_caught = (0..20).any(|seed| {
+        let is_caught = (0..200).any(|seed| {
             let (verdict, _) = run(&Schedule::random(seed, Carriers::Both), Some(defect));
             verdict.is_err_and(|violation| violation.check == check)
         });

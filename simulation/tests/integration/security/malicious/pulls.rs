@@ -99,8 +99,8 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
         sim.start(joiner);
         sim.tap = Some(Vec::new());
         let (mut heard, mut lies) = (Vec::<Captured>::new(), 0);
-        // The link needs 50 steps.
-        for step in 0..800 {
+        // The link needs 50 steps, and the lies usually triple that. In rare cases, they cost far more.
+        for step in 0..2_400 {
             if step % 10 == 0 {
                 mallory.beat(&mut sim, joiner);
                 let gossip = Gossip { give: vec![offer.clone()], ..Gossip::default() };
