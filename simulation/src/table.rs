@@ -80,7 +80,7 @@ impl Table {
     pub fn run(&'static self, all: &[&str], chosen: &[&str], measure: impl Fn(&str) -> Row + Sync) {
         let text = self.read();
         if self.is_rewritten() {
-            let measured = on_two_threads(chosen, measure);
+            let measured = on_two_threads(chosen, |case| measure(case).typical(|| measure(case)));
             let text = self.updated(&text, all, &measured);
             std::fs::write(self.path, text).expect("the table is written");
             return;
@@ -95,22 +95,12 @@ impl Table {
         );
     }
 
-    /// Measures a case. If it seems worse than in `text`, returns the medians of several runs.
+    /// Measures a case, and repeats that only if it seems worse than in `text`.
     fn confirmed(&'static self, text: &str, measure: impl Fn() -> Row) -> Row {
         let first = measure();
         let recorded = self.recorded(text, &first.case);
-        if recorded.is_none_or(|recorded| first.worse_than(&recorded).is_empty()) {
-            return first;
-        }
-
-        let rows: Vec<Row> = [first].into_iter().chain(repetitions(measure)).collect();
-        let typical = |(index, column): (usize, &Column)| {
-            let mut figures: Vec<f64> = rows.iter().map(|row| row.figures[index]).collect();
-            figures.sort_by(f64::total_cmp);
-            figures[if column.counts_faults() { rows.len() - 1 } else { rows.len() / 2 }]
-        };
-        let figures: Vec<f64> = self.columns.iter().enumerate().map(typical).collect();
-        Row { figures, case: rows[0].case.clone(), ..rows[0] }
+        let seems_worse = recorded.is_some_and(|recorded| !first.worse_than(&recorded).is_empty());
+        if seems_worse { first.typical(measure) } else { first }
     }
 
     fn read(&self) -> String {
@@ -179,6 +169,20 @@ impl Row {
     /// Returns the figure in the column with this name.
     pub fn figure(&self, name: &str) -> f64 {
         self.figures[self.table.columns.iter().position(|column| column.name == name).expect(name)]
+    }
+
+    /// Returns the medians of this row and its repetitions, and their highest number of faults.
+    fn typical(self, measure: impl Fn() -> Row) -> Row {
+        let others: Vec<Row> = repetitions(measure).collect();
+        let typical = |(index, column): (usize, &Column)| {
+            let rows = others.iter().chain([&self]);
+            let mut figures: Vec<f64> = rows.map(|row| row.figures[index]).collect();
+            figures.sort_by(f64::total_cmp);
+            figures[if column.counts_faults() { figures.len() - 1 } else { figures.len() / 2 }]
+        };
+
+        let figures = self.table.columns.iter().enumerate().map(typical).collect();
+        Row { figures, ..self }
     }
 
     /// Returns the names of the figures that are clearly worse than the recorded ones.
