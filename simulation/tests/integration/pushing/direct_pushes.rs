@@ -117,7 +117,7 @@ fn direct_pushes(sim: &Sim) -> usize {
     pushes(sim).iter().filter(|(_, push)| push.part.index == 1).count()
 }
 
-/// Over UDP, a member that has not replied for a while gets the write through a relay.
+/// Over UDP, an occasional write takes a second hop.
 #[test]
 fn a_small_write_takes_one_hop_and_one_push_per_node_over_quic_and_udp() {
     for transport in [Transport::Quic, Transport::Udp] {
