@@ -18,6 +18,7 @@ use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
 use chitchat::tls::{TlsConfig, generate_secret};
 use chitchat_test_support::detector::TOLERANT_PHI;
+use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::wait::soon;
 use store::{Node, Store};
 use tokio::sync::watch;
@@ -185,7 +186,7 @@ async fn a_rolling_restart_loses_no_value() {
         expected.insert(key, value);
     }
 
-    for (name, tls) in NAMES.iter().zip(&credentials) {
+    for (name, tls) in NAMES.iter().zip(&credentials).take(quick_or_full(2, NAMES.len())) {
         let leaving = cluster.nodes.remove(0);
         assert!(!leaving.store.values().keys().is_empty());
         let writes = write_until_stopped(&cluster.nodes[0].store, name);
@@ -277,7 +278,7 @@ async fn no_request_fails_while_each_node_leaves_and_returns_and_the_secret_is_r
     let credentials = with_secret(&old);
     let mut cluster = Cluster::start(&credentials).await;
     let mut loads: Vec<_> = cluster.nodes.iter().map(|it| Load::start(it.store.clone())).collect();
-    for (name, tls) in NAMES.iter().zip(&credentials) {
+    for (name, tls) in NAMES.iter().zip(&credentials).take(quick_or_full(1, NAMES.len())) {
         wait_for_whole_round(&mut loads).await;
         // A node's own requests cannot outlive it.
         loads.remove(0).stop().await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chitchat::quic::QuicConfig;
 use chitchat::{ChitchatConfigBuilder, ChitchatHandle};
 use chitchat_conditions::{LinkProfile, Network};
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_test_support::wait::until;
 use tokio::time::{Instant, sleep};
 
@@ -66,9 +66,8 @@ async fn cost(quic: &QuicConfig, preset: Preset, rounds: usize) -> Cost {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_takes_one_hop_with_and_without_the_preset() {
-    let presets: [Preset; 2] = [ChitchatConfigBuilder::lan, ChitchatConfigBuilder::fast_network];
-    for preset in quick_or_full(&presets[..1], &presets) {
-        let cost = cost(&QuicConfig::default(), *preset, 0).await;
+    for preset in [ChitchatConfigBuilder::fast_network, ChitchatConfigBuilder::lan] {
+        let cost = cost(&QuicConfig::default(), preset, 0).await;
         assert!(cost.mean_latency < MS * 40 && cost.handshakes == 0, "{cost:?}");
     }
 }
@@ -84,15 +83,17 @@ async fn by_default_nodes_that_cannot_keep_all_connections_do_not_reopen_them() 
 
 #[tokio::test(start_paused = true)]
 async fn nodes_that_cannot_keep_all_connections_are_about_as_fast_as_with_the_default() {
-    for (gossip_connections, max_connections) in
-        quick_or_full(vec![(12, 16)], vec![(12, 16), (8, 8), (8, 256)])
-    {
+    if skips_in_quick_run() {
+        return;
+    }
+
+    for (gossip_connections, max_connections) in [(12, 16), (8, 8), (8, 256)] {
         let mut quic = QuicConfig::default();
         quic.connections.gossip_connections = gossip_connections;
         quic.connections.max_connections = max_connections;
 
         let fast = cost(&quic, ChitchatConfigBuilder::fast_network, 4).await;
-        let usual = cost(&quic, ChitchatConfigBuilder::lan, quick_or_full(0, 4)).await;
+        let usual = cost(&quic, ChitchatConfigBuilder::lan, 4).await;
         let is_as_fast = fast.mean_latency < usual.mean_latency * 11 / 10;
         // Small counts vary widely, so allow one more handshake per write.
         let is_as_cheap = fast.handshakes <= usual.handshakes * 5 / 4 + 20;

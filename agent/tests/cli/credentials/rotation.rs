@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use chitchat::tls::{CaOptions, ClusterCa};
 use chitchat_test_support::process::output;
-use chitchat_test_support::size::quick_or_full;
+use chitchat_test_support::size::{quick_or_full, skips_in_quick_run};
 use chitchat_test_support::wait::block_until;
 use serde_json::Value;
 
@@ -117,11 +117,15 @@ fn the_script_rotates_a_secret_despite_interruptions_without_a_warning_or_a_lost
 
 #[test]
 fn the_script_replaces_a_ca_despite_interruptions_without_a_warning_or_a_lost_member() {
+    if skips_in_quick_run() {
+        return;
+    }
+
     if lacks("openssl") {
         return;
     }
 
-    for transport in quick_or_full(vec!["tcp-tls"], vec!["quic", "tcp-tls", "auto"]) {
+    for transport in ["quic", "tcp-tls", "auto"] {
         let [old, new] = [(); 2].map(|()| ClusterCa::generate("test").expect("a CA"));
         let directory = crate::short_folder();
         for (name, ca) in [("old", &old), ("new", &new)] {

@@ -88,6 +88,7 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
     let _cpu = reserve_cpu(100);
     let Some(balancer) = Balancer::start() else { return };
     let names = quick_or_full(&["a", "b"][..], &["a", "b", "c"]);
+    let replaced = quick_or_full(1, names.len());
     let network = Network::new(1 + names.len());
     let control = crate::short_folder();
     let tell_servers = |file| fs::write(control.path().join(file), "").expect("written");
@@ -114,7 +115,7 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
         load.assert_served_by(servers, phase);
     };
 
-    for Host { agent, server, .. } in &mut hosts {
+    for Host { agent, server, .. } in hosts.iter_mut().take(replaced) {
         server.hold.signal("TERM");
         assert_served_by(&without(server.addr), "a drain");
         balancer.until_old_workers_exit();
@@ -144,7 +145,7 @@ fn no_request_fails_in_a_deploy_a_drain_a_restart_of_the_agents_or_an_isolation(
         assert_served_by(&all, "the restart of an agent");
         Host { agent, ..host }
     };
-    let _hosts: Vec<Host> = hosts.into_iter().zip(names).map(restart).collect();
+    let _restarted: Vec<Host> = hosts.drain(..replaced).zip(names).map(restart).collect();
     let reader = reader.restart_after("balancer", &borrowed(&reader_flags), || {});
     network.connect(0, &reader);
     reader.until_alive(1 + names.len());

@@ -7,7 +7,8 @@ use std::time::Duration;
 use chitchat_protocol::message::{Content, Gossip, Message};
 use chitchat_protocol::{LinkLimits, NodeStatus};
 use chitchat_simulation::{
-    Bottleneck, Captured, HostId, Sim, for_seeds, quick_or_full, text_of, usually,
+    Bottleneck, Captured, HostId, Sim, for_seeds, quick_or_full, skips_in_quick_run, text_of,
+    usually,
 };
 
 use crate::networks::topologies::{expect_no_false_death, network};
@@ -196,7 +197,11 @@ fn a_single_fast_node_keeps_reaching_31_others_in_one_hop() {
 
 #[test]
 fn a_large_cluster_starts_as_fast_as_with_the_tree_and_needs_fewer_hops() {
-    let count = quick_or_full(50, 100);
+    if skips_in_quick_run() {
+        return;
+    }
+
+    let count = 100;
     let run = |link, rate| {
         let mut sim = distant_network(1, Transport::Quic);
         let convergence = start(&mut sim, count, link, rate);
@@ -348,7 +353,7 @@ fn writes_behind_hubs_and_nat_are_no_slower_than_with_the_tree() {
 
 #[test]
 fn a_member_that_the_writer_cannot_reach_gets_writes_through_a_relay() {
-    for victim in 1..quick_or_full(4, 20) {
+    for victim in 1..quick_or_full(2, 20) {
         let network = || distant_network(1, Transport::Quic);
         let latency = |mut sim: Sim| {
             sim.links.partition(&[0], &[victim]);
