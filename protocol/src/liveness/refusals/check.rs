@@ -80,6 +80,8 @@ pub(crate) struct Requests {
     /// Another address has refused since the last request.
     has_progressed: bool,
     count: u8,
+    /// When the first request was sent.
+    first_sent_at: Timestamp,
     /// When the last request was sent.
     sent_at: Timestamp,
 }
@@ -92,6 +94,8 @@ pub(crate) struct Refusal {
     last_heartbeat: u64,
     /// This node's digests carry an accusation, rather than a doubt.
     accuses: bool,
+    /// A message from the member arrived after the first request. It may have opened a gateway.
+    is_outdated: bool,
 }
 
 /// The facts about a member that determine the next step of its check.
@@ -239,11 +243,21 @@ impl Check {
     pub(super) fn step(&mut self, inputs: &Inputs<'_>, interval: Duration, now: Timestamp) -> Step {
         match self {
             Check::Asking(evidence, requests) => {
-                let step = requests.step(evidence, inputs, interval, now);
+                let step = requests.step(inputs, interval, now);
                 if step == Step::Refused {
-                    *self = Check::Refused(*evidence, Refusal::new(inputs, now));
+                    let is_outdated = evidence.heard_at > requests.first_sent_at;
+                    *self = Check::Refused(*evidence, Refusal::new(inputs, is_outdated, now));
                 }
                 step
+            }
+            // Its transfers have failed over, but a verdict needs new refusals.
+            Check::Refused(_, refusal) if refusal.is_outdated => {
+                let due = refusal.at + inputs.pause;
+                if now < due {
+                    return Step::Wait(due);
+                }
+                self.ask_again();
+                self.step(inputs, interval, now)
             }
             Check::Refused(evidence, refusal) => refusal.judge(evidence, inputs, interval, now),
             Check::Ignored { .. } => Step::Wait(Timestamp::MAX),
@@ -252,17 +266,16 @@ impl Check {
 }
 
 impl Requests {
-    const NONE: Requests =
-        Requests { refused: Vec::new(), has_progressed: false, count: 0, sent_at: Timestamp::MIN };
+    const NONE: Requests = Requests {
+        refused: Vec::new(),
+        has_progressed: false,
+        count: 0,
+        first_sent_at: Timestamp::MAX,
+        sent_at: Timestamp::MIN,
+    };
 
     /// Decides whether to send another request, to wait, or to conclude (rule R1).
-    fn step(
-        &mut self,
-        evidence: &Evidence,
-        inputs: &Inputs<'_>,
-        interval: Duration,
-        now: Timestamp,
-    ) -> Step {
+    fn step(&mut self, inputs: &Inputs<'_>, interval: Duration, now: Timestamp) -> Step {
         let mut remaining = inputs.addrs.clone();
         remaining.retain(|addr| !self.refused.contains(addr));
         let have_all_refused = remaining.is_empty() && !inputs.addrs.is_empty();
@@ -274,9 +287,7 @@ impl Requests {
             return Step::Wait(self.sent_at + pause);
         }
 
-        // A message from the member may have opened a gateway that refused the earlier requests.
-        let is_current = self.sent_at >= evidence.heard_at;
-        if have_all_refused && is_current && self.count >= MIN_REQUESTS {
+        if have_all_refused && self.count >= MIN_REQUESTS {
             return Step::Refused;
         }
         if !is_refusing && self.count >= MAX_REQUESTS {
@@ -284,6 +295,7 @@ impl Requests {
         }
 
         self.count = self.count.saturating_add(1);
+        self.first_sent_at = self.first_sent_at.min(now);
         self.sent_at = now;
         self.has_progressed = false;
         Step::Ask(if have_all_refused { inputs.addrs.clone() } else { remaining })
@@ -291,7 +303,7 @@ impl Requests {
 }
 
 impl Refusal {
-    fn new(inputs: &Inputs<'_>, now: Timestamp) -> Refusal {
+    fn new(inputs: &Inputs<'_>, is_outdated: bool, now: Timestamp) -> Refusal {
         let silence = now.since(inputs.vitals.last_heartbeat_at());
         let missed = silence.div_duration_f64(inputs.heartbeat_interval).ceil() as u64;
 
@@ -299,7 +311,7 @@ impl Refusal {
         // decoded too high by that amount.
         let margin = missed.saturating_add(HEARTBEAT_WRAP.into());
         let last_heartbeat = inputs.vitals.heartbeat().saturating_add(margin);
-        Refusal { at: now, last_heartbeat, accuses: false }
+        Refusal { at: now, last_heartbeat, accuses: false, is_outdated }
     }
 
     /// Decides whether to accuse a refused member, and whether it is dead (rule R2).

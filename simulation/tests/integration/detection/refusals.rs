@@ -384,7 +384,7 @@ fn a_gateway_that_opens_after_the_last_request_of_a_check_does_not_count_as_clos
     };
     let checks = |sim: &Sim| sim.tap.iter().flatten().filter(is_check).count();
 
-    for_seeds(8, |seed| {
+    for_seeds_at_least(2, 8, |seed| {
         let mut sim = settled(seed, 3, true);
         sim.tap = Some(Vec::new());
         sim.links.rejected.insert((1, 2));
@@ -397,8 +397,12 @@ fn a_gateway_that_opens_after_the_last_request_of_a_check_does_not_count_as_clos
         assert_eq!(checks(&sim), 2);
 
         sim.links.rejected.clear();
+        let are_requests_lost = seed % 2 == 1;
+        if are_requests_lost {
+            sim.links.cut(1, 2);
+        }
         sim.set(2, "word", "opens the gateway");
-        sim.run_for(Duration::from_millis(30));
+        sim.run_for(Duration::from_millis(60));
         assert!(!is_port_closed(&sim, 1, 2));
     });
 }
