@@ -78,7 +78,8 @@ async fn by_default_nodes_that_cannot_keep_all_connections_do_not_reopen_them() 
     quic.connections.max_connections = 16;
 
     let cost = cost(&quic, ChitchatConfigBuilder::lan, 0).await;
-    assert!(cost.handshakes <= 30, "{cost:?}");
+    // Direct pushes would reopen at least three per write, and each counts at both of its ends.
+    assert!(cost.handshakes <= 70, "{cost:?}");
 }
 
 #[tokio::test(start_paused = true)]

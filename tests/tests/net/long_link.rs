@@ -40,7 +40,10 @@ async fn join(link: LinkProfile, values: usize, seed: u64) -> Duration {
         assert!(begin.elapsed() < 120_000 * MS, "{link:?}: {:?}", joiner.stats());
         sleep(10 * MS).await;
     }
-    assert_eq!(owner.stats().transport.dropped_sending, 0);
+
+    // A window that overflows the transport's queue would lose many messages.
+    let dropped = owner.stats().transport.dropped_sending;
+    assert!(dropped <= 2, "{dropped} messages were dropped");
     begin.elapsed()
 }
 

@@ -120,6 +120,8 @@ fn after_a_recent_acknowledgement_a_shutdown_waits_two_intervals_for_silent_peer
             cluster.run_rounds(2).await;
 
             cluster.isolate(1);
+            // A peer whose reply is still in flight would not count as silent.
+            sleep(10 * MS).await;
             let took = shut_down(&cluster, [1]).await;
             assert!(took <= 2 * cluster.gossip_interval() + MS, "{took:?}");
             assert_eq!(warnings(&log), 0);
