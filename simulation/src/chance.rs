@@ -1,7 +1,7 @@
 //! Tells a rare coincidence from a regression, by repeating a run with other seeds.
 
 use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::fmt::Debug;
 
 /// How often a run is repeated after a miss. The majority of all runs then decides.
 const REPETITIONS: u64 = 4;
@@ -25,29 +25,34 @@ pub(crate) fn repetitions<T>(run: impl Fn() -> T) -> impl Iterator<Item = T> {
     })
 }
 
-/// Checks an outcome that a coincidence, such as a round that overtakes a push, can spoil.
+/// Checks a figure that a coincidence, such as a round that overtakes a push, can spoil.
 ///
-/// If the scenario panics, it is repeated with other seeds, and must hold in most of all its runs.
-/// Never use this for a guarantee or a security check.
-pub fn usually(scenario: impl Fn()) {
-    let run = || catch_unwind(AssertUnwindSafe(&scenario));
-    let Err(first_miss) = run() else { return };
-
-    let misses = 1 + repetitions(run).filter(Result::is_err).count() as u64;
-    if misses > REPETITIONS / 2 {
-        resume_unwind(first_miss);
+/// After a miss, the figure is measured again with other seeds, and must be as expected in most of
+/// all its runs. A panic is never excused, so assert guarantees inside `measure`.
+#[track_caller]
+pub fn usually<T: Debug>(measure: impl Fn() -> T, is_expected: impl Fn(&T) -> bool) {
+    let first = measure();
+    if is_expected(&first) {
+        return;
     }
+
+    let others = repetitions(measure).filter(|figure| !is_expected(figure));
+    let misses: Vec<T> = [first].into_iter().chain(others).collect();
+    let runs = REPETITIONS + 1;
+    assert!(misses.len() as u64 <= runs / 2, "{} of {runs} runs miss: {misses:?}", misses.len());
 }
 
 #[cfg(test)]
 mod tests {
+    use std::panic::catch_unwind;
+
     use super::*;
 
     #[test]
-    fn a_scenario_must_hold_in_its_first_run_or_in_three_of_five() {
+    fn a_figure_must_be_as_expected_in_its_first_run_or_in_three_of_five() {
         let seeds: Vec<u64> = [salted(1)].into_iter().chain(repetitions(|| salted(1))).collect();
         let holds = |misses: usize| {
-            catch_unwind(|| usually(|| assert!(!seeds[..misses].contains(&salted(1))))).is_ok()
+            catch_unwind(|| usually(|| salted(1), |seed| !seeds[..misses].contains(seed))).is_ok()
         };
         assert_eq!([0, 1, 2, 3, 5].map(holds), [true, true, true, false, false]);
     }

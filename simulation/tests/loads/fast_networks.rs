@@ -43,7 +43,13 @@ fn nodes_with_the_default_are_not_slowed_down_by_the_others() {
             // The measured writes are those of the nodes that batch them. Fewer writers would be
             // throttled instead.
             let line = format!("{load} nodes=24 writers={fast} rare=10 warm=2 secs=2");
-            usually(|| assert_latency(&row(&format!("{line} fast={fast}")), 1.1, &row(&line)));
+            let slowdown = || {
+                let [mixed, baseline] =
+                    [&format!("{line} fast={fast}"), &line].map(|line| row(line));
+                assert!(mixed.figure("false deaths") == 0.0, "{mixed}");
+                mixed.figure("median") / baseline.figure("median")
+            };
+            usually(slowdown, |slowdown| *slowdown <= 1.1);
         }
     }
 }
@@ -94,13 +100,11 @@ fn behind_a_full_link_between_sites_all_nodes_batch() {
     assert!(is_batching && measured.figure("median") < 600.0, "{measured}");
 }
 
-/// In about one run of six, the queue stays full, and writes take as long as it holds them.
 #[test]
 fn a_reader_behind_a_slow_link_with_a_deep_queue_keeps_up_with_batches() {
-    usually(|| {
-        let measured = measure("conn nodes=10 rate=200 reader_kbit=128 queue=3000 secs=20", &SEEDS);
-        assert!(measured.figure("median") < 1_500.0, "{measured}");
-    });
+    let line = "conn nodes=10 rate=200 reader_kbit=128 queue=3000 secs=20";
+    // With about one seed of six, writes take as long as the full queue.
+    usually(|| measure(line, &SEEDS).figure("median"), |median| *median < 1_500.0);
 }
 
 #[test]
@@ -131,13 +135,16 @@ fn a_warm_large_write_needs_no_confirmation_over_quic() {
     assert!(measured.figure("median") < 50.0, "{measured}");
 }
 
-/// The queue is longer than the timeout, and causes a false positive in rare cases.
 #[test]
 fn a_first_large_write_starts_as_slowly_as_with_the_default() {
-    usually(|| {
-        let line = format!("{QUIC} {LARGE_WRITES} first writer_kbit=256 queue=12000");
-        assert_latency(&row(&format!("{line} fast=8")), 1.1, &row(&line));
-    });
+    let line = format!("{QUIC} {LARGE_WRITES} first writer_kbit=256 queue=12000");
+    let slowdown_and_deaths = || {
+        let fast = row(&format!("{line} fast=8"));
+        (fast.figure("median") / row(&line).figure("median"), fast.figure("false deaths"))
+    };
+
+    // The queue is longer than the timeout, so it causes a false positive in rare cases.
+    usually(slowdown_and_deaths, |(slowdown, deaths)| *slowdown <= 1.1 && *deaths == 0.0);
 }
 
 /// Over TCP, heartbeats would wait behind larger windows, and UDP has no congestion control.

@@ -27,21 +27,22 @@ const BURST: &str = "writers=0 rate=200 warm=0";
 /// Compares each load, `seconds` after the end of a disturbance, with an undisturbed run. Unless it
 /// says otherwise, the disturbance lasts for 8 s.
 fn assert_recovery(loads: &[&str], disturbance: &str, seconds: u32) {
-    let mut complaints = String::new();
     for load in loads {
         // Concurrent large writes take longer if one writer happens to be the other's relay, and a
         // disturbance changes the relays. A single cluster would only measure that coincidence.
         let seeds = if *load == DISTANT_LARGE_VALUES { &SEEDS[..] } else { &SEEDS[..1] };
-
-        let undisturbed = measure(&format!("{load} warm=6 secs=6"), seeds);
         let line = format!("{load} secs=0 > warm=7 {disturbance} > warm={seconds} secs=6");
-        let recovered = measure(&line, seeds);
-        let worse = recovered.worse_than(&undisturbed).join(", ");
-        if !worse.is_empty() {
-            complaints += &format!("\n{undisturbed}\n{recovered}  worse: {worse}\n");
-        }
+
+        let complaint = || {
+            let undisturbed = measure(&format!("{load} warm=6 secs=6"), seeds);
+            let recovered = measure(&line, seeds);
+            assert!(recovered.figure("false deaths") == 0.0, "{recovered}");
+
+            let worse = recovered.worse_than(&undisturbed).join(", ");
+            (!worse.is_empty()).then(|| format!("{recovered}, worse than {undisturbed}: {worse}"))
+        };
+        usually(complaint, Option::is_none);
     }
-    assert!(complaints.is_empty(), "{complaints}");
 }
 
 #[test]
@@ -67,8 +68,7 @@ fn writes_recover_from_a_slow_downlink() {
 
 #[test]
 fn writes_recover_from_packet_loss() {
-    // In about one run of ten, the extra copies take longer to end.
-    usually(|| assert_recovery(loads(&[DATAGRAM_BATCHES]), "loss=20", 5));
+    assert_recovery(loads(&[DATAGRAM_BATCHES]), "loss=20", 5);
 }
 
 #[test]

@@ -4,19 +4,20 @@ use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds_at_least, text_o
 
 use crate::harness::{BALANCER, Harness, MS, SECOND, first};
 
-/// The last node may need one more round to be synced.
 #[test]
 fn nodes_that_start_in_the_order_of_their_balancer_form_one_cluster() {
     for_seeds_at_least(2, 8, |seed| {
-        usually(|| {
-            for (count, gap) in [(2, MS), (3, 10 * MS), (6, 100 * MS), (3, 2 * SECOND)] {
+        for (count, gap) in [(2, MS), (3, 10 * MS), (6, 100 * MS), (3, 2 * SECOND)] {
+            let starts = || {
                 let mut harness = Harness::new(seed);
                 harness.balance(Balancing::RoundRobin, &Vec::from_iter(0..count));
                 harness.start_in_turn(count, &[BALANCER], gap);
-                harness.expect_new_cluster(3 * SECOND);
+                let starts = harness.expect_correct_starts(10 * SECOND);
                 harness.sim.expect_within(4, "one cluster", Sim::all_see_all);
-            }
-        });
+                starts
+            };
+            usually(starts, |starts| starts.iter().all(|start| start.is_prompt(3 * SECOND)));
+        }
     });
 }
 
@@ -56,7 +57,8 @@ fn a_first_node_behind_a_balancer_soon_stops_asking_itself() {
         let mut harness = Harness::new(seed);
         harness.balance(Balancing::RoundRobin, &[0]);
         harness.start_new(&[BALANCER]);
-        harness.expect_new_cluster(SECOND);
+        let starts = harness.expect_correct_starts(10 * SECOND);
+        assert!(starts[0].is_prompt(SECOND), "{starts:?}");
         harness.run_for(60 * SECOND);
         assert!(harness.sim.traffic.messages < 40, "{:?}", harness.sim.traffic);
     });

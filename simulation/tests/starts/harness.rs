@@ -18,6 +18,14 @@ pub(crate) struct Start {
     pub(crate) is_correct: bool,
 }
 
+impl Start {
+    /// Whether the node of a new cluster was ready within `limit`, and synced soon after the six
+    /// intervals in which it waits for a running one.
+    pub(crate) fn is_prompt(&self, limit: Duration) -> bool {
+        self.ready_after <= limit && self.took <= 4_100 * MS
+    }
+}
+
 /// A node that is not synced yet.
 struct Starting {
     host: HostId,
@@ -118,22 +126,14 @@ impl Harness {
         std::mem::take(&mut self.starts)
     }
 
-    /// Checks that all nodes are synced within `limit`, and with a correct view.
+    /// Checks that all nodes are synced within `limit`, and with a correct view. Returns their starts.
     #[track_caller]
-    pub(crate) fn expect_correct_starts(&mut self, limit: Duration) {
-        for start in self.finish() {
+    pub(crate) fn expect_correct_starts(&mut self, limit: Duration) -> Vec<Start> {
+        let starts = self.finish();
+        for start in &starts {
             assert!(start.is_correct && start.took <= limit, "{start:?}: {}", self.sim.describe());
         }
-    }
-
-    /// Checks that the nodes of a new cluster are ready within `limit`, and synced soon after the
-    /// six intervals in which they wait for a running one.
-    #[track_caller]
-    pub(crate) fn expect_new_cluster(&mut self, limit: Duration) {
-        for start in self.finish() {
-            let is_in_time = start.ready_after <= limit && start.took <= 4_100 * MS;
-            assert!(start.is_correct && is_in_time, "{start:?}: {}", self.sim.describe());
-        }
+        starts
     }
 
     fn step(&mut self) {

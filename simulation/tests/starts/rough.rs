@@ -1,7 +1,7 @@
 //! Nodes start at random times on busy hosts, and some leave, crash or restart early (rule P14).
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use chitchat_protocol::{SeedFacts, Timestamp};
@@ -16,6 +16,8 @@ use crate::harness::{MS, SECOND};
 const ROUGH_TIME: Duration = Duration::from_secs(14);
 /// A member that has started this much earlier than a node is its elder.
 const ELDER_LEAD: Duration = Duration::from_secs(3);
+/// Six gossip intervals, for which a new cluster waits for a running one.
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 /// The minute for which a node waits for a lost elder, and the time to notice that loss.
 const LONGEST_WAIT: Duration = Duration::from_secs(70);
 
@@ -50,8 +52,8 @@ struct Case {
     closed: BTreeSet<HostId>,
     /// The hosts whose view has been checked since their last start.
     checked: BTreeSet<HostId>,
-    /// The hosts that had not reached some seed when that was synced.
-    missed_by_seed: BTreeSet<HostId>,
+    /// The hosts that some node did not know when it was synced, although it had waited for elders.
+    missed_at_bootstrap: BTreeSet<HostId>,
     /// Whether one of the exceptions of rule P14 has applied, which must be rare.
     is_exception: bool,
 }
@@ -102,7 +104,7 @@ impl Case {
             started_at: vec![Timestamp::MAX; hosts],
             closed,
             checked: BTreeSet::new(),
-            missed_by_seed: BTreeSet::new(),
+            missed_at_bootstrap: BTreeSet::new(),
             is_exception: false,
         }
     }
@@ -171,23 +173,21 @@ impl Case {
 
     /// Checks that a node that has just been synced lists each elder that runs throughout.
     ///
-    /// The exception is an elder that has not reached a new seed within six intervals.
+    /// The exception is an elder that has not reached the node that bootstrapped its cluster in time.
     fn check_view(&mut self, host: HostId) {
         let is_missing =
             |other: &HostId| self.fates[*other] == Fate::Stays && !self.lists(host, *other);
         let missing: Vec<HostId> = (0..self.fates.len()).filter(is_missing).collect();
-        if host < self.seeds {
-            self.missed_by_seed.extend(&missing);
+        let has_waited = self.sim.now().since(self.started_at[host]) >= BOOTSTRAP_WAIT;
+        if has_waited {
+            self.missed_at_bootstrap.extend(&missing);
         }
 
         for other in missing {
             let is_elder = self.is_elder(other, host);
-            let mut seeds = self.running().into_iter().filter(|seed| *seed < self.seeds);
-            let is_late =
-                self.missed_by_seed.contains(&other) || seeds.any(|seed| !self.lists(seed, other));
             self.is_exception |= is_elder;
             assert!(
-                !is_elder || is_late,
+                !is_elder || self.missed_at_bootstrap.contains(&other),
                 "host {host} is synced without host {other} at {}{}",
                 self.sim.now(),
                 self.sim.trace()
@@ -228,7 +228,7 @@ impl Case {
 
 #[test]
 fn every_node_is_synced_soon_after_the_calm_and_only_with_its_elders() {
-    let [runs, exceptions] = [0; 2].map(AtomicU64::new);
+    let outcomes = Mutex::new(Vec::new());
 
     // The quick run takes a tenth of this number.
     for_seeds(quick_or_full(300, 1_000), |seed| {
@@ -258,11 +258,11 @@ fn every_node_is_synced_soon_after_the_calm_and_only_with_its_elders() {
             case.step();
         }
 
-        runs.fetch_add(1, Ordering::Relaxed);
-        exceptions.fetch_add(case.is_exception.into(), Ordering::Relaxed);
+        outcomes.lock().unwrap().push(case.is_exception.then_some(seed));
     });
 
     // They occur in about one of 500 runs.
-    let [runs, exceptions] = [runs, exceptions].map(AtomicU64::into_inner);
-    assert!(exceptions <= 2 + runs / 100, "{exceptions} exceptions in {runs} runs");
+    let outcomes = outcomes.into_inner().unwrap();
+    let exceptions: Vec<u64> = outcomes.iter().flatten().copied().collect();
+    assert!(exceptions.len() <= 1 + outcomes.len() / 100, "exceptions with seeds {exceptions:?}");
 }

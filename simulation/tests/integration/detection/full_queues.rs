@@ -48,25 +48,32 @@ fn deep_queue(kbit: u64) -> Bottleneck {
     Bottleneck::new(kbit, 30_000 * MS)
 }
 
+/// Makes a write in the cluster that `prepare` returns, and expects no false positive.
+///
+/// The only exception is a rare one by a node whose own probes wait in its queue (rule D10).
 #[track_caller]
-fn expect_harmless_write(sim: &mut Sim, writer: HostId, len: usize, case: impl std::fmt::Debug) {
-    let written_at = sim.now();
-    sim.set(writer, "key", &text_of(len, 0));
-    sim.expect_within(120, "all have the write", Sim::all_equal);
-    sim.run_rounds(30);
+fn expect_harmless_write(writer: HostId, len: usize, prepare: impl Fn() -> Sim) {
+    let false_deaths = || {
+        let mut sim = prepare();
+        let written_at = sim.now();
+        sim.set(writer, "key", &text_of(len, 0));
+        sim.expect_within(120, "all have the write", Sim::all_equal);
+        sim.run_rounds(30);
 
-    // A node's own probes wait in its queue, so in rare cases it marks one member dead (rule D10).
-    let has_queue =
-        |node_id: &str| sim.links.uplinks.keys().any(|host| sim.host(*host).node_id() == node_id);
-    let deaths = sim.false_deaths_since(written_at);
-    let is_excused = matches!(&deaths[..], [(_, observer, _)] if has_queue(observer));
-    assert!(deaths.is_empty() || is_excused, "{case:?}: {deaths:?}");
+        let queued: Vec<&str> =
+            sim.links.uplinks.keys().map(|host| sim.host(*host).node_id()).collect();
+        let deaths = sim.false_deaths_since(written_at);
+        let are_by_queued = deaths.iter().all(|(_, observer, _)| queued.contains(observer));
+        assert!(are_by_queued, "{len} bytes, {} nodes: {deaths:?}", sim.hosts().count());
+        deaths.len()
+    };
+    usually(false_deaths, |deaths| *deaths == 0);
 }
 
 #[test]
 fn a_writer_behind_a_traffic_shaper_stays_alive() {
     for_seeds(10, |seed| {
-        for case @ (count, kbit, burst_kib, len) in [
+        for (count, kbit, burst_kib, len) in [
             (2, 400, 128, 500_000),
             (3, 400, 128, 300_000),
             (8, 256, 16, 100_000),
@@ -74,9 +81,11 @@ fn a_writer_behind_a_traffic_shaper_stays_alive() {
             (24, 400, 128, 100_000),
             (8, 1_000, 512, 900_000),
         ] {
-            let mut sim = settled(Transport::Quic.network(seed), count);
-            sim.links.uplinks.insert(0, deep_queue(kbit).with_burst(burst_kib << 10));
-            expect_harmless_write(&mut sim, 0, len, case);
+            expect_harmless_write(0, len, || {
+                let mut sim = settled(Transport::Quic.network(seed), count);
+                sim.links.uplinks.insert(0, deep_queue(kbit).with_burst(burst_kib << 10));
+                sim
+            });
         }
     });
 }
@@ -87,23 +96,24 @@ fn a_writer_whose_uplink_has_slowed_down_stays_alive_on_every_transport() {
         for (transport, len) in
             [(Transport::Quic, 100_000), (Transport::Tcp, 100_000), (Transport::Udp, 40_000)]
         {
-            let mut sim = settled(transport.network(seed), 8);
-            warm_up(&mut sim, 3, len);
-            sim.links.uplinks.insert(3, deep_queue(300));
-            expect_harmless_write(&mut sim, 3, len, transport);
+            expect_harmless_write(3, len, || {
+                let mut sim = settled(transport.network(seed), 8);
+                warm_up(&mut sim, 3, len);
+                sim.links.uplinks.insert(3, deep_queue(300));
+                sim
+            });
         }
     });
 }
 
-/// Its implied heartbeats spread through the queues of the other relays, and can come too late.
 #[test]
 fn a_relay_behind_a_traffic_shaper_stays_alive() {
     for_seeds(10, |seed| {
-        usually(|| {
+        expect_harmless_write(0, 100_000, || {
             let mut sim = settled(Transport::Quic.network(seed), 14);
             let shaper = deep_queue(256).with_burst(128 << 10);
             sim.links.uplinks.extend((1..14).map(|host| (host, shaper.clone())));
-            expect_harmless_write(&mut sim, 0, 100_000, "relay");
+            sim
         });
     });
 }
@@ -111,11 +121,13 @@ fn a_relay_behind_a_traffic_shaper_stays_alive() {
 #[test]
 fn a_hub_that_relays_a_write_through_a_full_queue_stays_alive() {
     for_seeds(10, |seed| {
-        let mut sim = Transport::Quic.network(seed);
-        sim.links.connections.put_behind_nat(1..8);
-        let mut sim = settled(sim, 8);
-        sim.links.uplinks.insert(0, deep_queue(400).with_burst(256 << 10));
-        expect_harmless_write(&mut sim, 1, 100_000, "hub");
+        expect_harmless_write(1, 100_000, || {
+            let mut sim = Transport::Quic.network(seed);
+            sim.links.connections.put_behind_nat(1..8);
+            let mut sim = settled(sim, 8);
+            sim.links.uplinks.insert(0, deep_queue(400).with_burst(256 << 10));
+            sim
+        });
     });
 }
 
@@ -190,13 +202,15 @@ fn data_that_is_queued_for_some_readers_does_not_revive_a_crashed_writer() {
 #[test]
 fn an_earlier_accusation_does_not_count_against_a_writer_with_a_full_queue() {
     for_seeds(10, |seed| {
-        let mut sim = settled(Transport::Quic.network(seed), 3);
-        sim.stop_for(0, 10 * INTERVAL);
-        sim.run_rounds(40);
-        assert_eq!(sim.false_deaths(), 2);
+        expect_harmless_write(0, 500_000, || {
+            let mut sim = settled(Transport::Quic.network(seed), 3);
+            sim.stop_for(0, 10 * INTERVAL);
+            sim.run_rounds(40);
+            assert_eq!(sim.false_deaths(), 2);
 
-        sim.links.uplinks.insert(0, deep_queue(400).with_burst(128 << 10));
-        expect_harmless_write(&mut sim, 0, 500_000, "accused");
+            sim.links.uplinks.insert(0, deep_queue(400).with_burst(128 << 10));
+            sim
+        });
     });
 }
 
@@ -377,12 +391,10 @@ fn implied_heartbeats_do_not_mask_those_of_a_node_that_was_paused() {
 }
 
 /// The spokes depend on the hub's digests, which must not count as delayed for good.
-///
-/// Its replies take a whole timeout, so a spoke whose heartbeats it gets late can be marked dead.
 #[test]
 fn a_hub_behind_a_standing_queue_keeps_relaying_heartbeats() {
     for_seeds_at_least(4, 10, |seed| {
-        usually(|| {
+        let false_deaths = || {
             let mut sim = Transport::Udp.network(seed);
             sim.links.connections.put_behind_nat(1..8);
             let mut sim = settled(sim, 8);
@@ -391,7 +403,10 @@ fn a_hub_behind_a_standing_queue_keeps_relaying_heartbeats() {
                 sim.links.distances.extend((1..8).map(|spoke| ((0, spoke), delay * MS)));
                 sim.run_rounds(50);
             }
-            expect_no_false_death(&sim, "standing queue");
-        });
+            sim.false_deaths()
+        };
+
+        // Its replies take a whole timeout, so one late heartbeat causes a false positive.
+        usually(false_deaths, |deaths| *deaths == 0);
     });
 }

@@ -118,16 +118,16 @@ fn direct_pushes(sim: &Sim) -> usize {
     pushes(sim).iter().filter(|(_, push)| push.part.index == 1).count()
 }
 
-/// Over UDP, an occasional write takes a second hop.
 #[test]
 fn a_small_write_takes_one_hop_and_one_push_per_node_over_quic_and_udp() {
-    for transport in [Transport::Quic, Transport::Udp] {
-        usually(|| {
-            let mut sim = settled(distant_network(1, transport), 20, FAST);
-            assert_eq!(hops(latency(&mut sim, 100)), 1, "{transport:?}");
-            assert_eq!(pushes(&sim).len(), 19, "{transport:?}");
-        });
-    }
+    let hops_and_pushes = |transport| {
+        let mut sim = settled(distant_network(1, transport), 20, FAST);
+        (hops(latency(&mut sim, 100)), pushes(&sim).len())
+    };
+
+    assert_eq!(hops_and_pushes(Transport::Quic), (1, 19));
+    // An occasional write takes a second hop.
+    usually(|| hops_and_pushes(Transport::Udp), |figures| *figures == (1, 19));
 }
 
 #[test]
@@ -361,10 +361,11 @@ fn a_member_that_the_writer_cannot_reach_gets_writes_through_a_relay() {
             latency(&mut sim, 100)
         };
 
-        let by_tree = latency(settled_as_tree(network(), 20));
-        for rate in [FAST, DEFAULT] {
-            assert!(latency(settled(network(), 20, rate)) <= by_tree, "node {victim}, {rate}");
-        }
+        let by_tree_and_direct = || {
+            let direct = [FAST, DEFAULT].map(|rate| latency(settled(network(), 20, rate)));
+            (latency(settled_as_tree(network(), 20)), direct)
+        };
+        usually(by_tree_and_direct, |(by_tree, direct)| direct.iter().all(|time| time <= by_tree));
     }
 }
 

@@ -70,18 +70,16 @@ fn pulls(sim: &Sim) -> u64 {
     sim.hosts().map(|host| host.running().counters().pulls).sum()
 }
 
-/// A round can overtake the write, and cause pulls.
 #[test]
 fn a_first_write_needs_no_pull_even_on_new_connections() {
-    usually(|| {
+    let arrival_and_pulls = || {
         let mut sim = with_cold_tree(network(1, true));
         let pulls_of_joins = pulls(&sim);
         sim.set(3, "key", &text_of(LEN, 0));
         sim.run_for(25 * MS);
-
-        assert!(sim.all_equal());
-        assert_eq!(pulls(&sim), pulls_of_joins);
-    });
+        (sim.all_equal(), pulls(&sim) - pulls_of_joins)
+    };
+    usually(arrival_and_pulls, |figures| *figures == (true, 0));
 }
 
 #[test]

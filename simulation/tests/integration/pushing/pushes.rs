@@ -150,10 +150,7 @@ fn without_relay(seed: u64) -> Sim {
 #[test]
 fn a_branch_whose_relay_is_paused_or_has_crashed_gets_the_write_after_one_list() {
     for seed in 0..quick_or_full(4, 8) {
-        usually(|| {
-            let taken = delay(&mut without_relay(seed), 0);
-            assert!(taken < AFTER_A_LIST, "seed {seed}: {taken:?}");
-        });
+        usually(|| delay(&mut without_relay(seed), 0), |taken| *taken < AFTER_A_LIST);
     }
 }
 
@@ -180,10 +177,9 @@ fn a_node_whose_round_has_overtaken_a_list_pushes_the_write_and_not_the_whole_lo
     }
 }
 
-/// After its restart, the member may not be a relay for any writer.
 #[test]
 fn a_member_that_withholds_pushes_delays_its_branch_until_the_lists() {
-    usually(|| {
+    let longest_delay = || {
         let mut sim = settled(3, 40, false);
         write(&mut sim, 0);
         let withholder = relays(&sim)[0];
@@ -198,8 +194,12 @@ fn a_member_that_withholds_pushes_delays_its_branch_until_the_lists() {
             longest = honest().map(|host| times[host]).fold(longest, Duration::max);
         }
         // The tree of a node that has requested the write may lead through that member again.
-        assert!((10 * HOP..2 * AFTER_A_LIST).contains(&longest), "{longest:?}");
-    });
+        assert!(longest < 2 * AFTER_A_LIST, "{longest:?}");
+        longest
+    };
+
+    // After its restart, the member may not be a relay for any writer.
+    usually(longest_delay, |longest| *longest >= 10 * HOP);
 }
 
 #[test]
@@ -252,10 +252,9 @@ fn token_of(sim: &mut Sim, holder: HostId, issuer: HostId) -> u64 {
     sim.tap.iter().flatten().next_back().expect("a reply").message().header.nonce
 }
 
-/// In rare cases, the write has to wait for a list nevertheless.
 #[test]
 fn a_push_that_leaves_a_gap_is_passed_on_when_that_is_filled() {
-    usually(|| {
+    let delay_after_gap = || {
         let mut sim = settled(5, 40, false);
         write(&mut sim, 0);
         let relay = relays(&sim)[0];
@@ -263,8 +262,9 @@ fn a_push_that_leaves_a_gap_is_passed_on_when_that_is_filled() {
         sim.set(0, "first", "value");
         sim.run_for(25 * MS);
         sim.links.heal();
-        assert!(delay(&mut sim, 0) < 10 * HOP);
-    });
+        delay(&mut sim, 0)
+    };
+    usually(delay_after_gap, |taken| *taken < 10 * HOP);
 }
 
 #[test]

@@ -28,29 +28,26 @@ fn expect_write_within(sim: &mut Sim, writer: HostId, len: usize, time: Duration
     assert!(sim.all_have(all, &format!("node-{writer}"), "key", Some(&value)), "{len} bytes");
 }
 
-/// A round can overtake a push, and cause a pull.
 #[test]
 fn a_connection_pushes_what_a_datagram_has_to_offer() {
-    usually(|| {
-        for (has_connections, len, is_offered, is_pulled) in [
-            (true, 8_000, false, false),
-            (true, 16_500, true, false),
-            (false, 1_000, false, false),
-            (false, 8_000, true, true),
-        ] {
+    for (has_connections, len, is_offered, is_pulled) in [
+        (true, 8_000, false, false),
+        (true, 16_500, true, false),
+        (false, 1_000, false, false),
+        (false, 8_000, true, true),
+    ] {
+        let was_pulled = || {
             let mut sim = settled(network(1, has_connections), 25);
             let offers = total(&sim, |counters| counters.pushes_offered);
             let pulls = total(&sim, |counters| counters.pulls);
 
             expect_write_within(&mut sim, 3, len, 40 * MS);
-            assert_eq!(
-                total(&sim, |counters| counters.pushes_offered) > offers,
-                is_offered,
-                "{len}"
-            );
-            assert_eq!(total(&sim, |counters| counters.pulls) > pulls, is_pulled, "{len} bytes");
-        }
-    });
+            let was_offered = total(&sim, |counters| counters.pushes_offered) > offers;
+            assert_eq!(was_offered, is_offered, "{len} bytes");
+            total(&sim, |counters| counters.pulls) > pulls
+        };
+        usually(was_pulled, |was_pulled| *was_pulled == is_pulled);
+    }
 }
 
 #[test]

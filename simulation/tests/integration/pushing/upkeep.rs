@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_simulation::{Sim, fixed_seeds, usually};
+use chitchat_simulation::{Sim, fixed_seeds};
 
 const ONE_WAY: Duration = Duration::from_millis(25);
 
@@ -15,23 +15,21 @@ fn cluster(seed: u64, count: usize) -> Sim {
     sim
 }
 
-/// A few seconds after the start, a connection may still be missing.
 #[test]
 fn a_rare_write_waits_for_no_handshake() {
-    usually(|| {
-        let count = 20;
-        for seed in fixed_seeds(5) {
-            let mut sim = cluster(seed, count);
-            for (writer, idle_seconds) in [(3, 8), (11, 65)] {
-                sim.run_for(Duration::from_secs(idle_seconds));
-                sim.set(writer, "key", "value");
+    let count = 20;
+    for seed in fixed_seeds(5) {
+        let mut sim = cluster(seed, count);
+        // Each round opens only one connection.
+        for (writer, idle_seconds) in [(3, 12), (11, 65)] {
+            sim.run_for(Duration::from_secs(idle_seconds));
+            sim.set(writer, "key", "value");
 
-                // A handshake alone takes this long.
-                sim.run_for(ONE_WAY * 4);
-                let has_arrived =
-                    sim.all_have(0..count, &format!("node-{writer}"), "key", Some("value"));
-                assert!(has_arrived, "seed {seed}, after {idle_seconds} s");
-            }
+            // A handshake alone takes this long.
+            sim.run_for(ONE_WAY * 4);
+            let has_arrived =
+                sim.all_have(0..count, &format!("node-{writer}"), "key", Some("value"));
+            assert!(has_arrived, "seed {seed}, after {idle_seconds} s");
         }
-    });
+    }
 }

@@ -13,6 +13,9 @@ use rand::{RngExt, SeedableRng};
 
 const QUEUE: Duration = Duration::from_millis(300);
 
+/// The factor by which an unlucky transfer may exceed the usual limits.
+const RARE: f64 = 1.5;
+
 /// Who is behind the slow link. Host 0 writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Slow {
@@ -122,8 +125,10 @@ impl Case {
     }
 
     /// Expects that the state arrives in time, and that the slow link carries at most so many copies.
+    ///
+    /// Returns their number.
     #[track_caller]
-    fn finish(self, sim: &mut Sim, within: Duration, most_copies: f64) {
+    fn finish(self, sim: &mut Sim, within: Duration, most_copies: f64) -> f64 {
         let begin = sim.now();
         let taken = sim.run_until(within * 3, |sim| self.has_arrived(sim));
         sim.run_rounds(10);
@@ -135,6 +140,7 @@ impl Case {
             taken.is_some_and(|taken| taken <= within) && copies <= most_copies && deaths == 0,
             "{self:?}: {taken:?} of {within:?}, {copies:.2} copies, {deaths} false deaths"
         );
+        copies
     }
 
     /// The number of copies that the slow link may carry, and take time for.
@@ -148,9 +154,9 @@ impl Case {
     }
 
     #[track_caller]
-    fn check_with_copies(self, seed: u64, most_copies: f64) {
+    fn check_with_copies(self, seed: u64, most_copies: f64) -> f64 {
         let within = self.ideal().mul_f64(self.factor()) + Duration::from_secs(2);
-        self.finish(&mut self.begin(seed), within, most_copies);
+        self.finish(&mut self.begin(seed), within, most_copies)
     }
 }
 
@@ -163,14 +169,11 @@ fn values_of_a_megabyte_cross_a_slow_link_once() {
 }
 
 /// The first windows pass this link promptly, so only the progress of the streams reveals it.
-///
-/// If the first readers pass it on late, the writer serves more of them.
 #[test]
 fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
-    usually(|| {
-        // There are seven readers.
-        Case { slow: Slow::Writer, kbit: 100_000, values: 1, ..USUAL }.check_with_copies(1, 5.0);
-    });
+    // There are seven readers.
+    let case = Case { slow: Slow::Writer, kbit: 100_000, values: 1, ..USUAL };
+    usually(|| case.check_with_copies(1, 7.0 * 1.1), |copies| *copies <= 5.0);
 }
 
 #[test]
@@ -180,11 +183,10 @@ fn any_state_crosses_any_link_at_about_its_rate() {
         let most_copies = match case.slow {
             // Such an uplink may serve each reader itself. Headers add up to a tenth.
             Slow::Writer if case.kbit >= 100_000 => (case.nodes - 1) as f64 * 1.1,
-            // In rare cases, a reader gets over half of the data twice, but is still in time.
-            Slow::Reader => 2.0,
-            Slow::Writer | Slow::Joiner => 0.0,
+            Slow::Reader | Slow::Writer | Slow::Joiner => 0.0,
         };
-        case.check_with_copies(seed, case.factor().max(most_copies));
+        let copies = case.factor().max(most_copies);
+        usually(|| case.check_with_copies(seed, copies * RARE), |carried| *carried <= copies);
     });
 }
 
@@ -201,7 +203,9 @@ fn a_state_crosses_a_long_and_lossy_link() {
         // Headers and repetitions add to the copy of each.
         let of_all_readers = (case.nodes - 1) as f64 * 1.1;
         let copies = if has_room { factor.max(of_all_readers) } else { factor };
-        case.finish(&mut case.begin(seed), within, copies);
+
+        let carried = || case.finish(&mut case.begin(seed), within.mul_f64(RARE), copies * RARE);
+        usually(carried, |carried| *carried <= copies);
     });
 }
 

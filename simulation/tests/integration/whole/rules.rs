@@ -280,23 +280,19 @@ fn behind_nat_pushes_and_leaves_go_to_the_hubs_and_a_crash_is_noticed_in_time() 
     assert!(to_spokes == 0.0 && confirmed == 1.0 && noticed < 4.5, "{figures:?}");
 }
 
-/// The time depends on how soon the two linked nodes choose each other.
 #[test]
 fn two_sites_with_one_link_between_them_soon_see_each_other() {
-    usually(|| {
-        let [seconds] = means(4, |mut sim| {
-            for (one, other) in
-                (0..20).flat_map(|one| (20..40).map(move |other| (one, other))).skip(1)
-            {
-                sim.links.connections.forbid_dial(one, other);
-                sim.links.connections.forbid_dial(other, one);
-            }
-            let begin = sim.now();
-            start(&mut sim, 40, |host| vec![if host <= 20 { 0 } else { 20 }]);
-            [sim.now().since(begin).as_secs_f64()]
-        });
-        assert!(seconds < 1.6, "{seconds}");
-    });
+    let seconds_to_meet = |mut sim: Sim| {
+        for (one, other) in (0..20).flat_map(|one| (20..40).map(move |other| (one, other))).skip(1)
+        {
+            sim.links.connections.forbid_dial(one, other);
+            sim.links.connections.forbid_dial(other, one);
+        }
+        let begin = sim.now();
+        start(&mut sim, 40, |host| vec![if host <= 20 { 0 } else { 20 }]);
+        [sim.now().since(begin).as_secs_f64()]
+    };
+    usually(|| means(4, seconds_to_meet), |[seconds]| *seconds < 1.6);
 }
 
 #[test]

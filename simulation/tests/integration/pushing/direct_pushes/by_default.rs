@@ -27,19 +27,22 @@ fn connections_per_node(sim: &Sim) -> usize {
     counts.sum::<usize>() / sim.running().count()
 }
 
-/// Over UDP, an occasional write takes a second hop.
 #[test]
 fn a_small_write_reaches_up_to_32_nodes_in_one_hop() {
-    for (transport, count) in [(Transport::Quic, 20), (Transport::Quic, 32), (Transport::Udp, 16)] {
-        usually(|| {
-            let mut sim = settled(distant_network(1, transport), count, DEFAULT);
-            for _ in 0..quick_or_full(2, 10) {
-                assert_eq!(hops(latency(&mut sim, 100)), 1, "{count} nodes over {transport:?}");
-                assert_eq!(pushes(&sim).len(), count - 1, "{count} nodes over {transport:?}");
-                sim.run_rounds(13);
-            }
-        });
-    }
+    let indirect_writes = |transport, count| {
+        let mut sim = settled(distant_network(1, transport), count, DEFAULT);
+        let mut indirect = 0;
+        for _ in 0..quick_or_full(2, 10) {
+            let figures = (hops(latency(&mut sim, 100)), pushes(&sim).len());
+            indirect += usize::from(figures != (1, count - 1));
+            sim.run_rounds(13);
+        }
+        indirect
+    };
+
+    assert_eq!([20, 32].map(|count| indirect_writes(Transport::Quic, count)), [0, 0]);
+    // An occasional write takes a second hop.
+    usually(|| indirect_writes(Transport::Udp, 16), |indirect| *indirect <= quick_or_full(0, 1));
 }
 
 #[test]

@@ -6,7 +6,9 @@ use chitchat_protocol::digest::{Digest, LogState, Scope, Versions, short_hash};
 use chitchat_protocol::message::{Content, Gossip, Part};
 use chitchat_protocol::wire::{EncodeOptions, cluster_id_hash};
 use chitchat_protocol::{DeltaEntry, DeltaOp, LogDelta, Progress};
-use chitchat_simulation::{Bottleneck, Captured, HostId, Puppet, Sim, for_seeds_at_least, salted};
+use chitchat_simulation::{
+    Bottleneck, Captured, HostId, Puppet, Sim, for_seeds_at_least, salted, usually,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -91,7 +93,7 @@ fn false_piece(
 
 #[test]
 fn long_values_cross_a_slow_link_whatever_one_source_replies() {
-    for_seeds_at_least(3, 12, |seed| {
+    let steps_to_arrive = |seed: u64| {
         let (mut sim, mut mallory, offer) = with_long_values(seed);
         let mut rng = StdRng::seed_from_u64(salted(seed));
         let joiner = sim.add_host(Sim::config("joiner"), &[0]);
@@ -99,7 +101,6 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
         sim.start(joiner);
         sim.tap = Some(Vec::new());
         let (mut heard, mut lies) = (Vec::<Captured>::new(), 0);
-        // The link needs 50 steps, and the lies usually triple that. In rare cases, they cost far more.
         for step in 0..2_400 {
             if step % 10 == 0 {
                 mallory.beat(&mut sim, joiner);
@@ -124,11 +125,14 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
             sim.run_for(Duration::from_millis(50));
             if let Some(arrived) = sim.host(joiner).get("node-2", "a") {
                 assert!(lies > 0 && arrived == value());
-                return;
+                return step;
             }
         }
         panic!("they do not arrive: {:?}", sim.host(joiner).running().transfers(sim.now()));
-    });
+    };
+
+    // The link needs 50 steps.
+    for_seeds_at_least(3, 12, |seed| usually(|| steps_to_arrive(seed), |steps| *steps <= 400));
 }
 
 /// Honest sources skip the bytes that a reader holds, so a stored false piece would spoil the value.
