@@ -76,11 +76,14 @@ impl Table {
     /// Measures the `chosen` cases, and panics if any is clearly worse than recorded.
     ///
     /// If the file [is rewritten](Self::is_rewritten), it then lists `all` cases instead, with new
-    /// figures for the chosen ones.
+    /// figures for the chosen ones. These are the worst of several runs, so that a case that chance
+    /// affects gets a wider limit.
     pub fn run(&'static self, all: &[&str], chosen: &[&str], measure: impl Fn(&str) -> Row + Sync) {
         let text = self.read();
         if self.is_rewritten() {
-            let measured = on_two_threads(chosen, |case| measure(case).typical(|| measure(case)));
+            let measured = on_two_threads(chosen, |case| {
+                measure(case).repeated(|| measure(case), |_| Pick::Worst)
+            });
             let text = self.updated(&text, all, &measured);
             std::fs::write(self.path, text).expect("the table is written");
             return;
@@ -100,7 +103,9 @@ impl Table {
         let first = measure();
         let recorded = self.recorded(text, &first.case);
         let seems_worse = recorded.is_some_and(|recorded| !first.worse_than(&recorded).is_empty());
-        if seems_worse { first.typical(measure) } else { first }
+        let pick =
+            |column: &Column| if column.counts_faults() { Pick::Worst } else { Pick::Median };
+        if seems_worse { first.repeated(measure, pick) } else { first }
     }
 
     fn read(&self) -> String {
@@ -155,6 +160,12 @@ fn on_two_threads(cases: &[&str], measure: impl Fn(&str) -> Row + Sync) -> Vec<R
     })
 }
 
+/// Which of several runs provides a figure.
+enum Pick {
+    Median,
+    Worst,
+}
+
 /// The figures of one case.
 #[derive(Debug)]
 pub struct Row {
@@ -171,17 +182,20 @@ impl Row {
         self.figures[self.table.columns.iter().position(|column| column.name == name).expect(name)]
     }
 
-    /// Returns the medians of this row and its repetitions, and their highest number of faults.
-    fn typical(self, measure: impl Fn() -> Row) -> Row {
+    /// Measures this row again with other seeds, and picks each column's figure from all runs.
+    fn repeated(self, measure: impl Fn() -> Row, pick: impl Fn(&Column) -> Pick) -> Row {
         let others: Vec<Row> = repetitions(measure).collect();
-        let typical = |(index, column): (usize, &Column)| {
+        let figure = |(index, column): (usize, &Column)| {
             let rows = others.iter().chain([&self]);
             let mut figures: Vec<f64> = rows.map(|row| row.figures[index]).collect();
             figures.sort_by(f64::total_cmp);
-            figures[if column.counts_faults() { figures.len() - 1 } else { figures.len() / 2 }]
+            match pick(column) {
+                Pick::Median => figures[figures.len() / 2],
+                Pick::Worst => figures[figures.len() - 1],
+            }
         };
 
-        let figures = self.table.columns.iter().enumerate().map(typical).collect();
+        let figures = self.table.columns.iter().enumerate().map(figure).collect();
         Row { figures, ..self }
     }
 
