@@ -397,11 +397,13 @@ fn a_gateway_that_opens_after_the_last_request_of_a_check_does_not_count_as_clos
         assert_eq!(checks(&sim), 2);
 
         sim.links.rejected.clear();
-        let are_requests_lost = seed % 2 == 1;
-        if are_requests_lost {
-            sim.links.cut(1, 2);
-        }
         sim.set(2, "word", "opens the gateway");
+        sim.run_for(Duration::from_millis(2));
+
+        // The earlier refusals must not count, even if further requests get no reply.
+        if seed % 2 == 1 {
+            sim.stop_for(2, INTERVAL);
+        }
         sim.run_for(Duration::from_millis(60));
         assert!(!is_port_closed(&sim, 1, 2));
     });
