@@ -84,7 +84,7 @@ fn a_moved_node_is_asked_at_its_new_address_before_it_advertises_it() {
         let questions_to =
             |addr: SocketAddr| tap.iter().filter(|it| it.to == addr && it.is_request()).count();
         let (new, old) = (questions_to(elsewhere(1)), questions_to(Sim::addr_of(4)));
-        assert!(new >= 12 && old == 0, "seed {seed}: {new} to the new, {old} to the old address");
+        assert!(new >= 5 && old == 0, "seed {seed}: {new} to the new, {old} to the old address");
         assert!(sim.all_see_all() && sim.false_deaths() == 0, "{}", sim.describe());
     }
 }

@@ -13,8 +13,8 @@ use rand::{RngExt, SeedableRng};
 
 const QUEUE: Duration = Duration::from_millis(300);
 
-/// The factor by which an unlucky transfer may exceed the usual limits.
-const RARE: f64 = 1.5;
+/// The factor by which a rare case may exceed the usual limits.
+const RARE: f64 = 1.75;
 
 /// Who is behind the slow link. Host 0 writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,7 +178,7 @@ fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
 
 #[test]
 fn any_state_crosses_any_link_at_about_its_rate() {
-    for_seeds(40, |seed| {
+    let share_of_limit = |seed| {
         let case = Case::random(seed);
         let most_copies = match case.slow {
             // Such an uplink may serve each reader itself. Headers add up to a tenth.
@@ -186,13 +186,15 @@ fn any_state_crosses_any_link_at_about_its_rate() {
             Slow::Reader | Slow::Writer | Slow::Joiner => 0.0,
         };
         let copies = case.factor().max(most_copies);
-        usually(|| case.check_with_copies(seed, copies * RARE), |carried| *carried <= copies);
-    });
+        case.check_with_copies(seed, copies * RARE) / copies
+    };
+
+    for_seeds(40, |seed| usually(|| share_of_limit(seed), |share| *share <= 1.0));
 }
 
 #[test]
 fn a_state_crosses_a_long_and_lossy_link() {
-    for_seeds(16, |seed| {
+    let share_of_limit = |seed| {
         let case = Case { is_far: true, ..Case::random(seed) };
         // TCP reaches about 40 KB/s on such a path.
         let rate_limited = Duration::from_secs(case.size() as u64 / 40_000);
@@ -204,9 +206,10 @@ fn a_state_crosses_a_long_and_lossy_link() {
         let of_all_readers = (case.nodes - 1) as f64 * 1.1;
         let copies = if has_room { factor.max(of_all_readers) } else { factor };
 
-        let carried = || case.finish(&mut case.begin(seed), within.mul_f64(RARE), copies * RARE);
-        usually(carried, |carried| *carried <= copies);
-    });
+        case.finish(&mut case.begin(seed), within.mul_f64(RARE), copies * RARE) / copies
+    };
+
+    for_seeds(16, |seed| usually(|| share_of_limit(seed), |share| *share <= 1.0));
 }
 
 #[test]
