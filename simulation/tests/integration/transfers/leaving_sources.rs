@@ -124,3 +124,31 @@ fn a_source_that_has_left_serves_a_reader_that_has_no_other() {
         assert!(sim.run_until(TRANSFER_TIME + 500 * MS, has_value).is_some());
     });
 }
+
+/// The reader has missed the owner's leave, and so takes it for a source that stays.
+#[test]
+fn a_leaving_node_hands_over_the_write_of_a_predecessor_that_was_the_readers_source() {
+    for_seeds(10, |seed| {
+        let mut sim = network(seed, true);
+        start(&mut sim, 4, |_| vec![OWNER]);
+        sim.run_rounds(10);
+
+        sim.links.downlinks.insert(READER, Bottleneck::new(2_000, 50 * MS));
+        sim.links.partition(&[READER], &[SOURCE, FALLBACK]);
+        sim.set(OWNER, "key", &text_of(LEN, seed));
+        sim.expect_within(2, "the transfer", |sim| source_of(sim, "node-0").is_some());
+        sim.links.partition(&[READER], &[OWNER]);
+
+        let has_ended = |sim: &Sim, host| sim.host(host).running().leave_outcome().is_some();
+        sim.with(OWNER, |node, now| node.leave(now));
+        sim.expect_within(10, "the owner's leave", |sim| has_ended(sim, OWNER));
+        sim.kill(OWNER);
+
+        for host in [SOURCE, FALLBACK] {
+            sim.with(host, |node, now| node.leave(now));
+        }
+        sim.links.heal();
+        sim.expect_within(31, "the next leave", |sim| has_ended(sim, SOURCE));
+        assert!(has_value(&sim));
+    });
+}
