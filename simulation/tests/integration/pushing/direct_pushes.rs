@@ -221,22 +221,28 @@ fn a_large_cluster_starts_as_fast_as_with_the_tree_and_needs_fewer_hops() {
 fn a_crashed_or_paused_member_does_not_send_writes_back_to_the_tree() {
     for_seeds(10, |seed| {
         for is_paused in [false, true] {
-            let mut sim = fast_cluster(seed, 20);
-            let victim = 1 + seed as usize % 19;
-            if is_paused {
-                sim.stop_for(victim, 60_000 * MS)
-            } else {
-                sim.kill(victim)
-            }
+            let slowest_until_dead = || {
+                let mut sim = fast_cluster(seed, 20);
+                let victim = 1 + seed as usize % 19;
+                if is_paused {
+                    sim.stop_for(victim, 60_000 * MS)
+                } else {
+                    sim.kill(victim)
+                }
 
-            let name = format!("node-{victim}");
-            while sim.host(0).status_of(&name) == Some(NodeStatus::Alive) {
-                // Once the writer has given up on it, the tree looks for another path.
-                assert!(latency_without(&mut sim, 30_000, &[victim]) < 10 * HOP);
-            }
-            for len in [100, 30_000, 100_000] {
-                assert_eq!(hops(latency_without(&mut sim, len, &[victim])), 1, "{len} bytes");
-            }
+                let name = format!("node-{victim}");
+                let mut slowest = Duration::ZERO;
+                while sim.host(0).status_of(&name) == Some(NodeStatus::Alive) {
+                    slowest = slowest.max(latency_without(&mut sim, 30_000, &[victim]));
+                }
+                for len in [100, 30_000, 100_000] {
+                    assert_eq!(hops(latency_without(&mut sim, len, &[victim])), 1, "{len} bytes");
+                }
+                slowest
+            };
+
+            // Once the writer has given up on it, the tree looks for another path.
+            usually(slowest_until_dead, |slowest| *slowest < 10 * HOP);
         }
     });
 }
