@@ -191,6 +191,8 @@ impl Network {
             answers
                 && impaired_at.into_iter().chain([host.started_at]).all(|at| at.elapsed() >= period)
         };
-        is_sound(path) && (path.carrier == Carrier::Fallback || is_sound(path.reversed()))
+
+        // The peer may have dialled the connection, and a silent one's carrier is not dialled again.
+        is_sound(path) && is_sound(path.reversed())
     }
 }
