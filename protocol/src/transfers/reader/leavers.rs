@@ -4,7 +4,7 @@
 //! removed from a transfer like a peer that refuses, with two exceptions:
 //!
 //! - It keeps serving its own log, because its leave waits for that to be delivered.
-//! - It keeps serving a log until a live peer that stays has it too, since it may run much longer.
+//! - It keeps serving a log until a responsive peer that stays has it, as it may run much longer.
 
 use crate::id::NodeId;
 use crate::members::{Member, Members};
@@ -29,7 +29,7 @@ impl Reader {
 /// Removes the leaving providers that the transfer of an owner's log can do without.
 pub(super) fn remove_leavers(members: &mut Members, owner: &str, now: Timestamp) {
     let Some(transfer) = members.transfer(owner) else { return };
-    if !transfer.holders().any(|holder| stays(members, &holder.node_id)) {
+    if !transfer.holders().any(|holder| stays(members, &holder.node_id, now)) {
         return;
     }
 
@@ -43,9 +43,15 @@ pub(super) fn remove_leavers(members: &mut Members, owner: &str, now: Timestamp)
     }
 }
 
-/// A peer that is not a member yet counts, because a joining node's sources can be such peers.
-fn stays(members: &Members, peer: &str) -> bool {
-    members.get(peer).is_none_or(|member| member.is_live() && !member.is_departing())
+/// Returns whether a peer can replace one that departs.
+///
+/// A missed reply is enough to doubt that, because a departure may end before the failure detector's
+/// verdict. A peer that is no member counts, since a joining node's sources can be such peers.
+fn stays(members: &Members, peer: &str, now: Timestamp) -> bool {
+    members.get(peer).is_none_or(|member| {
+        let is_responsive = member.is_live() && member.contact.reach.misses(now) == 0;
+        is_responsive && !member.is_departing()
+    })
 }
 
 fn is_leaving(members: &Members, peer: &str) -> bool {

@@ -148,6 +148,12 @@ fn a_leaving_node_hands_over_the_write_of_a_predecessor_that_was_the_readers_sou
             sim.with(host, |node, now| node.leave(now));
         }
         sim.links.heal();
+
+        // On a starved host, the verdict on the owner would come after the others have given up.
+        let is_replaced = |sim: &Sim| source_of(sim, "node-0").is_some_and(|peer| peer != "node-0");
+        sim.expect_within(31, "another source", is_replaced);
+        assert!(sim.host(READER).lists_live("node-0"));
+
         sim.expect_within(31, "the next leave", |sim| has_ended(sim, SOURCE));
         assert!(has_value(&sim));
     });
