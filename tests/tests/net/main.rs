@@ -7,6 +7,7 @@
 mod awkward_paths;
 mod blocked_workers;
 mod broken_tcp;
+mod calls;
 mod certificate_rotation;
 mod dual_stack;
 mod fallback;
@@ -37,7 +38,6 @@ mod secure;
 mod secure_auto;
 mod secure_quic;
 mod secure_tcp;
-mod streams;
 
 /// Raises the soft limit of open files, which is 256 on a Mac. All tests share it, so each
 /// fixture that starts many nodes calls this first.

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::gateway::{Gateway, Udp};
 use super::*;
-use crate::streams::harness::{call, serve_echo};
+use crate::calls::harness::{call, serve_echo};
 
 /// Starts a node that advertises the address of its gateway.
 async fn start(

@@ -12,10 +12,10 @@ macro_rules! on_each_transport {
     ($($check:ident)+) => {
         $(
             mod $check {
-                $crate::streams::on_each_transport!(@one $check quic Quic);
-                $crate::streams::on_each_transport!(@one $check tcp_tls Tcp);
-                $crate::streams::on_each_transport!(@one $check auto Auto);
-                $crate::streams::on_each_transport!(@one $check tunnel Tunnel);
+                $crate::calls::on_each_transport!(@one $check quic Quic);
+                $crate::calls::on_each_transport!(@one $check tcp_tls Tcp);
+                $crate::calls::on_each_transport!(@one $check auto Auto);
+                $crate::calls::on_each_transport!(@one $check tunnel Tunnel);
             }
         )+
     };
@@ -23,7 +23,7 @@ macro_rules! on_each_transport {
         #[tokio::test(start_paused = true)]
         async fn $name() {
             tokio::spawn(chitchat_test_support::clock::pace());
-            let check = super::$check($crate::streams::harness::Kind::$kind);
+            let check = super::$check($crate::calls::harness::Kind::$kind);
             chitchat_test_support::wait::soon("the end of the test", check).await;
         }
     };
