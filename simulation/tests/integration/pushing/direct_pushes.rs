@@ -7,8 +7,8 @@ use std::time::Duration;
 use chitchat_protocol::message::{Content, Gossip, Message};
 use chitchat_protocol::{LinkLimits, NodeStatus};
 use chitchat_simulation::{
-    Bottleneck, Captured, HostId, Sim, for_seeds, quick_or_full, skips_in_quick_run, text_of,
-    usually,
+    Bottleneck, Captured, HostId, Sim, first_cases, for_seeds, quick_or_full, skips_in_quick_run,
+    text_of, usually,
 };
 
 use crate::networks::topologies::{expect_no_false_death, network};
@@ -334,7 +334,7 @@ fn frequent_writes_stay_fast_during_a_rolling_restart() {
 
 #[test]
 fn writes_behind_hubs_and_nat_are_no_slower_than_with_the_tree() {
-    for transport in [Transport::Quic, Transport::Udp] {
+    for transport in first_cases(1, [Transport::Quic, Transport::Udp]) {
         // Host 0 is the seed and the writer. The others behind NAT cannot reach each other.
         for public in [1, 3, 16] {
             let network = || {

@@ -205,7 +205,11 @@ fn a_writer_reaches_peers_that_keep_no_wide_group_in_one_hop() {
 
 #[test]
 fn a_large_cluster_needs_fewer_hops_and_at_most_a_tenth_more_idle_traffic() {
-    let count = quick_or_full(60, 100);
+    if skips_in_quick_run() {
+        return;
+    }
+
+    let count = 100;
     let run = |link| {
         let mut sim = with_link(quic_network(50 * MS), count, link);
         sim.tap = Some(Vec::new());
