@@ -173,22 +173,33 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
     for (parts, len) in [(100, 20_000), (20, 16_000)] {
         let slow = LinkProfile { rate: Some(300_000), buffer: 12_000, ..link(300, 0.02) };
         let mut latencies = Vec::new();
+        let mut dropped = 0;
         for seed in 0..quick_or_full(3, 10) {
             let mut pair = Pair::connect(slow, seed).await;
             (0..parts).for_each(|_| pair.send(0, len));
             sleep(SECOND * 2).await;
 
             for number in 1..=5 {
-                latencies.push(pair.latency(number).await);
+                let Ok(latency) = timeout(SECOND * 5, pair.latency(number)).await else {
+                    // On such a path, the sender may give up on a small message.
+                    assert!(
+                        pair.sender.stats().dropped_sending > 0,
+                        "seed {seed}: {number} is late"
+                    );
+                    dropped += 1;
+                    break;
+                };
+                latencies.push(latency);
+
+                let is_running = pair.receiver.stats().messages_received < parts + 6;
+                assert!(is_running, "seed {seed}: {latencies:?} is the time of the whole transfer");
             }
-            let is_running = pair.receiver.stats().messages_received < parts + 6;
-            assert!(is_running, "seed {seed}: {latencies:?} is the time of the whole transfer");
         }
 
         // The path and its full queue take 470 ms. Some messages also need retransmissions.
         latencies.sort();
         assert!(latencies[latencies.len() / 2] < SECOND, "{parts} parts: {latencies:?}");
-        assert!(latencies[latencies.len() - 1] < SECOND * 5, "{parts} parts: {latencies:?}");
+        assert!(dropped <= 1, "{parts} parts: {dropped} messages were dropped");
     }
 }
 
