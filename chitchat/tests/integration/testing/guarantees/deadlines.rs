@@ -13,6 +13,8 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 const SHARED_SILENCE: Duration = Duration::from_secs(7);
 /// The default of `max_interval`: a longer stall counts as this in a member's statistics.
 const LONGEST_STALL: Duration = Duration::from_secs(10);
+/// Four round trips over [`Links::Long`].
+const LONG_HANDSHAKE: Duration = Duration::from_millis(2_400);
 
 impl Harness<'_> {
     /// The timeout of a new node, and its probe. Loss and delay lengthen both.
@@ -50,7 +52,7 @@ impl Harness<'_> {
         &self,
         observer: &Run,
         run: &Run,
-    ) -> [(&'static str, Duration); 4] {
+    ) -> [(&'static str, Duration); 5] {
         let own_pauses = self.faults.pauses(observer.host, run.ended_at..self.now());
         let own_pauses = own_pauses.into_iter().map(|pause| pause + INTERVAL).sum();
 
@@ -66,8 +68,10 @@ impl Harness<'_> {
         let stall = self.faults.time_apart(observer.host, run.host, run.stay.start..run.ended_at);
         let lacked_writes = !run.holders_at_end.contains(&observer.node.id());
         let last_writes = LONGEST_LEAVE.min(self.transfer_time() * 2);
+        let is_dial_long = self.schedule.has_connections && self.schedule.links == Links::Long;
         [
             ("a verdict may wait: its node was paused", own_pauses),
+            ("a verdict may wait: the probe has to dial", LONG_HANDSHAKE * u32::from(is_dial_long)),
             ("a verdict may wait: the silence is shared", SHARED_SILENCE * u32::from(is_shared)),
             ("a verdict may wait: the member has stalled before", stall.min(LONGEST_STALL) * 2),
             (
