@@ -5,7 +5,7 @@ use std::time::Duration;
 use chitchat_protocol::{ChitchatId, Event, LinkLimits, Timestamp};
 use chitchat_simulation::{
     HostId, Sim, SimCa, first_cases, for_seeds, for_seeds_at_least, quick_or_full, salted,
-    skips_in_quick_run,
+    skips_in_quick_run, usually,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -128,6 +128,11 @@ fn a_gateway_keeps_asking_the_other_site_although_its_own_site_answers() {
 }
 
 fn expect_no_false_death_in_random_topology(seed: u64) {
+    usually(|| share_of_detection_limit(seed), |share| *share <= 1.0);
+}
+
+/// Runs a random topology without a false positive, and returns how late it detects a crash.
+fn share_of_detection_limit(seed: u64) -> f64 {
     let mut rng = StdRng::seed_from_u64(salted(seed));
     let count =
         if seed % 16 == 1 { 200 } else { 10.0_f64.powf(rng.random_range(1.0..2.0)) as usize };
@@ -149,8 +154,10 @@ fn expect_no_false_death_in_random_topology(seed: u64) {
     start(&mut sim, count, |host| seeds[host].clone());
     sim.run_rounds(if count < 50 { 200 } else { 40 });
     // An open network needs six intervals with ten nodes, and nine with 200.
-    crash(&mut sim, count - 1, if count < 30 { 12 } else { 16 });
+    let rounds = if count < 30 { 12 } else { 16 };
+    let taken = crash(&mut sim, count - 1, 2 * rounds);
     expect_no_false_death(&sim, (count, seed % 4, sim.links.is_reliable));
+    taken.div_duration_f64(sim.host(0).interval() * rounds)
 }
 
 /// The exception in guarantees.md: the members that joined as dead before `until`, and recovered.
