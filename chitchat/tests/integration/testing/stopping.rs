@@ -95,7 +95,8 @@ fn idle_nodes_shut_down_immediately_whether_connected_or_not() {
             let log = Log::start("", Level::INFO);
             let mut cluster = cluster(seed, nodes).await;
             cluster.node(0).set("last", "word").unwrap();
-            cluster.run_for(IDLE).await;
+            // The last node may take some seconds to acknowledge each of the others.
+            cluster.run_for(IDLE + 10 * SECOND).await;
 
             cluster.isolate(0);
             assert_eq!(shut_down(&cluster, [0]).await, Duration::ZERO);

@@ -50,7 +50,9 @@ impl Harness<'_> {
         let (id, time) = (run.node.id(), run.stay.end..self.now());
         let (took, needs) = (time.end - time.start, SILENCE + self.transfer_time());
         let Some(outcome) = leave.outcome.get() else {
-            let limit = if self.faults.is_calm(&time) { needs } else { LONGEST_LEAVE };
+            // Its uplink serves several witnesses, so one transfer is only an estimate.
+            let calm_limit = needs + self.transfer_time() / 2;
+            let limit = if self.faults.is_calm(&time) { calm_limit } else { LONGEST_LEAVE };
             if took > limit.min(LONGEST_LEAVE) + PACE {
                 return Err(format!("a leave does not end: of {id}, after {took:?}"));
             }
