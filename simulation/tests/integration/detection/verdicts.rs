@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{Event, NodeStatus};
+use chitchat_protocol::{Event, LinkLimits, NodeStatus};
 use chitchat_simulation::{HostId, Sim, for_seeds, for_seeds_at_least, usually};
 
 use crate::networks::topologies::{network, start};
@@ -115,4 +115,21 @@ fn a_request_that_an_outage_has_lost_does_not_replace_the_probe() {
 
     // The outage lasts almost a whole timeout, so it can also lose the probe.
     for_seeds(24, |seed| usually(|| false_deaths(seed), |deaths| *deaths == 0));
+}
+
+#[test]
+fn a_joiner_does_not_take_a_partition_of_its_seed_for_a_stall_of_the_member() {
+    for_seeds(10, |seed| {
+        let mut sim = settled(seed, 3);
+        sim.links.partition(&[2], &[0, 1]);
+        sim.run_rounds(40);
+
+        let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+        let joiner = sim.add_host_with(Sim::config("joiner"), link, &[0]);
+        sim.start(joiner);
+        sim.expect_within(4, "it finds the member", |sim| sim.host(joiner).lists_live("node-2"));
+
+        sim.kill(2);
+        sim.expect_within(14, "the crash", |sim| !sim.host(joiner).lists_live("node-2"));
+    });
 }
