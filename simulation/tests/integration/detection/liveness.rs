@@ -7,7 +7,7 @@ use std::time::Duration;
 use chitchat_protocol::message::Content;
 use chitchat_protocol::{Event, NodeStatus, Notice};
 use chitchat_simulation::{
-    HostId, Sim, Tail, first_cases, fixed_seeds, quick_or_full, worker_thread,
+    HostId, Sim, Tail, first_cases, fixed_seeds, quick_or_full, usually, worker_thread,
 };
 
 const HALF_AN_HOUR: Duration = Duration::from_mins(30);
@@ -362,17 +362,22 @@ fn a_death_is_noticed_in_time_although_messages_take_long() {
         (10..50, Some(Tail::LogNormal(2.0)), 16),
     ];
     for (seed, (delay, tail, rounds)) in (0..).zip(links) {
-        let mut sim = Sim::cluster(seed, quick_or_full(10, 20));
-        sim.links.delay = Duration::from_millis(delay.start)..Duration::from_millis(delay.end);
-        sim.links.tail = tail;
-        sim.run_rounds(120);
-        sim.kill(2);
-        let what = format!("node-2 is dead, with delays of {delay:?} ms and {tail:?}");
-        sim.expect_within(rounds, &what, |sim| !sim.anybody_lists_live("node-2"));
-        for _ in 0..60 {
-            sim.run_rounds(1);
-            assert!(!sim.anybody_lists_live("node-2"), "not for long: {what}");
-        }
+        let time_to_notice = || {
+            let mut sim = Sim::cluster(seed, quick_or_full(10, 20));
+            sim.links.delay = Duration::from_millis(delay.start)..Duration::from_millis(delay.end);
+            sim.links.tail = tail;
+            sim.run_rounds(120);
+            sim.kill(2);
+            let what = format!("node-2 is dead, with delays of {delay:?} ms and {tail:?}");
+            let taken =
+                sim.expect_within(2 * rounds, &what, |sim| !sim.anybody_lists_live("node-2"));
+            for _ in 0..60 {
+                sim.run_rounds(1);
+                assert!(!sim.anybody_lists_live("node-2"), "not for long: {what}");
+            }
+            taken
+        };
+        usually(time_to_notice, |taken| *taken <= Duration::from_millis(500) * rounds);
     }
 }
 

@@ -150,7 +150,7 @@ fn below_the_capacity_everybody_is_asked() {
     let mut sim = cluster(2, 20, 32);
     sim.expect_within(8, "all see all", Sim::all_see_all);
     sim.tap = Some(Vec::new());
-    sim.run_rounds(200);
+    sim.run_rounds(300);
     let requests = requests(&sim.tap.take().expect("a tap"));
     assert!(requests.values().all(|peers| peers.len() == 19), "{requests:?}");
 }

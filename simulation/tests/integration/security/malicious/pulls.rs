@@ -111,7 +111,8 @@ fn long_values_cross_a_slow_link_whatever_one_source_replies() {
             heard.extend(sim.tap.replace(Vec::new()).expect("set above"));
             heard.retain(|sent| (sent.from, sent.to) == (Sim::addr_of(joiner), mallory.addr));
             for pull in std::mem::take(&mut heard).iter().filter(|sent| sent.is_request()) {
-                let offset = if seed % 3 == 0 { lies } else { rng.random_range(0..60_000) };
+                let offset =
+                    if seed.is_multiple_of(3) { lies } else { rng.random_range(0..60_000) };
                 let (piece, annex) = false_piece(&offer, offset, &mut rng);
                 let (give, annex) =
                     if seed % 3 == 2 { (vec![], vec![BUSY]) } else { (vec![piece], annex) };
