@@ -119,6 +119,8 @@ fn a_silent_host_and_a_node_with_the_setting_off_keep_the_timeout() {
     });
     sim.run_rounds(60);
     sim.kill_process(7);
+    // Rounds alone might not contact it in time.
+    sim.set(1, "key", "value");
     sim.expect_within(4, "the others notice", |sim| (1..7).all(|host| sim.host(host).live() == 7));
     assert!(sim.host(0).lists_live("node-7"));
     sim.expect_within(8, "its timeout ends", Sim::all_see_all);
