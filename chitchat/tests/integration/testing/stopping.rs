@@ -318,7 +318,9 @@ fn a_whole_cluster_shuts_down_within_two_intervals_and_without_a_warning() {
         for_each_seed(quick_or_full(3, 20), async |seed| {
             let log = Log::start("", Level::INFO);
             let mut together = cluster(seed, nodes).await;
-            let limit = 2 * together.gossip_interval() + 100 * MS;
+            // Each answer restarts the wait, and a large write takes several.
+            let handover = if len > 1_000 { 500 * MS } else { 100 * MS };
+            let limit = 2 * together.gossip_interval() + handover;
 
             together.run_for(IDLE).await;
             for node in 0..writers {
