@@ -174,7 +174,7 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
         let slow = LinkProfile { rate: Some(300_000), buffer: 12_000, ..link(300, 0.02) };
         let mut latencies = Vec::new();
         let mut dropped = 0;
-        for seed in 0..quick_or_full(3, 10) {
+        for seed in 0..10 {
             let mut pair = Pair::connect(slow, seed).await;
             (0..parts).for_each(|_| pair.send(0, len));
             sleep(SECOND * 2).await;
