@@ -52,7 +52,10 @@ impl Harness<'_> {
         let Some(outcome) = leave.outcome.get() else {
             // Its uplink serves several witnesses, so one transfer is only an estimate.
             let calm_limit = needs + self.transfer_time() / 2;
-            let limit = if self.faults.is_calm(&time) { calm_limit } else { LONGEST_LEAVE };
+            // Without any witness, it waits until its peers are marked dead.
+            let has_witness = self.running().any(|other| other.host != host);
+            let is_prompt = has_witness && self.faults.is_calm(&time);
+            let limit = if is_prompt { calm_limit } else { LONGEST_LEAVE };
             if took > limit.min(LONGEST_LEAVE) + PACE {
                 return Err(format!("a leave does not end: of {id}, after {took:?}"));
             }
