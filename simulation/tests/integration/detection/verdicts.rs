@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{Event, LinkLimits, NodeStatus};
+use chitchat_protocol::{Event, NodeStatus};
 use chitchat_simulation::{HostId, Sim, for_seeds, for_seeds_at_least, usually};
 
 use crate::networks::topologies::{network, start};
@@ -124,8 +124,7 @@ fn a_joiner_does_not_take_a_partition_of_its_seed_for_a_stall_of_the_member() {
         sim.links.partition(&[2], &[0, 1]);
         sim.run_rounds(40);
 
-        let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
-        let joiner = sim.add_host_with(Sim::config("joiner"), link, &[0]);
+        let joiner = sim.add_host(Sim::config("joiner"), &[0]);
         sim.start(joiner);
         sim.expect_within(4, "it finds the member", |sim| sim.host(joiner).lists_live("node-2"));
 
