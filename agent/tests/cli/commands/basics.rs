@@ -422,7 +422,8 @@ fn the_socket_listens_only_after_its_permissions_are_set() {
     let folder = crate::short_folder();
     let agent = agent_at(&folder.path().join("admin.sock"));
     let mut strace = Command::new("strace");
-    strace.args(["-D", "-e", "trace=listen,/chmod"]);
+    // With -z, strace prints a call only when it has ended, so no log line can split it.
+    strace.args(["-D", "-z", "-e", "trace=listen,/chmod"]);
     strace.arg(agent.get_program()).args(agent.get_args()).args(["--config", "/dev/null"]);
     let first_call = Running::start(&mut strace).log_line(" = 0");
     assert!(first_call.contains("chmod"), "{first_call}");
