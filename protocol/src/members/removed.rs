@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::id::{Incarnation, NodeId};
 use crate::log::Head;
-use crate::members::Credential;
+use crate::members::{Credential, Member};
 use crate::time::Timestamp;
 
 /// The record of a removed node.
@@ -20,6 +20,32 @@ pub(crate) struct Removed {
     pub(crate) removed_at: Timestamp,
     /// Earlier states of its log are rejected ([`Member::min_state`](super::Member)).
     pub(crate) min_state: MinState,
+}
+
+impl Removed {
+    /// Returns the record of a member, or `None` if this node has never had its state.
+    pub(super) fn of(member: &Member, now: Timestamp) -> Option<Removed> {
+        let version = member.copy.version();
+        if version == 0 && member.min_state.version == 0 {
+            return None;
+        }
+
+        let min_state = match member.credential() {
+            Some(credential) if version > member.min_state.version => MinState {
+                version,
+                arrived_at: member.changed_at,
+                proof: Some(Arc::new((Arc::clone(credential), member.copy.head().clone()))),
+            },
+            _ => member.min_state.clone(),
+        };
+        Some(Removed {
+            min_state,
+            incarnation: member.incarnation,
+            heartbeat: member.vitals.heartbeat(),
+            last_heartbeat_at: member.vitals.last_heartbeat_at(),
+            removed_at: now,
+        })
+    }
 }
 
 /// The last state that this node had of a removed node's log. Peers cannot restore an earlier one.
