@@ -215,6 +215,10 @@ impl Node {
 
         for _ in 0..MEMBERS_PER_STEP {
             let Some(node_id) = self.own.credentials.unchecked.pop() else { return };
+            // An earlier run has its own credential, which may be the one that was revoked.
+            if let Some(member) = self.members.get_mut(&node_id) {
+                member.earlier_run = None;
+            }
             let Some((incarnation, credentials)) = self.members.credentials(&node_id) else {
                 continue;
             };

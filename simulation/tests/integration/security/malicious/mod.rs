@@ -12,6 +12,7 @@ mod heads;
 mod heartbeats;
 mod joining;
 mod pulls;
+mod records;
 mod reports;
 mod states;
 
