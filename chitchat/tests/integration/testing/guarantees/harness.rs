@@ -333,8 +333,10 @@ impl Harness<'_> {
             appearances
                 .iter()
                 .try_for_each(|appearance| self.check_appearance(host, appearance))?;
-            self.check_join(host)?;
         }
+        // In the order of their starts, because a node may have synced with an earlier one.
+        let hosts: Vec<usize> = self.running().map(|run| run.host).collect();
+        hosts.into_iter().try_for_each(|host| self.check_join(host))?;
         self.check_deadlines()?;
         self.broadcasts.read(self.cluster.elapsed(), self.exemptions)?;
         self.cluster.running().into_iter().try_for_each(|host| self.check_leave(host))

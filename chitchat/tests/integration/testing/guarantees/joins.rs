@@ -26,7 +26,7 @@ pub(super) struct Joins {
 
 struct Join {
     started_at: Duration,
-    /// The versions that all synced nodes had at its start.
+    /// The versions that all synced nodes had at its start, and all that have become synced since.
     common: Vec<(ChitchatId, u64)>,
     /// What each seed had so long before the start that the others have it too, or list that seed as
     /// dead.
@@ -39,6 +39,14 @@ struct Join {
 impl Joins {
     pub(super) fn record_end(&mut self, host: usize) {
         self.open.remove(&host);
+    }
+
+    /// A node has become synced with this view, so those that are still joining may get no more.
+    fn record_synced(&mut self, host: usize, view: &ClusterStateSnapshot) {
+        self.open.remove(&host);
+        for join in self.open.values_mut() {
+            join.common.retain(|(id, version)| version_at(view, id) >= Some(*version));
+        }
     }
 }
 
@@ -108,8 +116,8 @@ impl Harness<'_> {
                 }
             }
         }
-        if synced.is_some() {
-            self.joins.open.remove(&host);
+        if let Some(snapshot) = synced {
+            self.joins.record_synced(host, snapshot);
         } else if let Some(join) = self.joins.open.get_mut(&host) {
             join.has_met_cluster = has_met_cluster;
             join.may_have_split = may_have_split;

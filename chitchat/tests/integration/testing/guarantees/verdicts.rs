@@ -18,9 +18,9 @@ impl Harness<'_> {
         if run.is_running() {
             return Ok(());
         }
+        let observer = self.run_of(&self.cluster.node(host).id());
         let is_exempt = match appearance {
             Appearance::Joined(_) => {
-                let observer = self.run_of(&self.cluster.node(host).id());
                 let is_recent = observer.stay.start < run.ended_at + self.plain_timeout();
                 self.exemptions
                     .count("an ended node joins: its last heartbeat was recent", is_recent)
@@ -29,7 +29,11 @@ impl Harness<'_> {
                 // The verdict was then about the network, and the last heartbeats correct it.
                 let before_end =
                     run.ended_at.saturating_sub(self.plain_timeout())..run.ended_at + INTERVAL;
-                let was_hidden = !self.faults.is_clear(host, run.host, &before_end);
+                // A node that started later has its verdict from a peer, which may be any of them.
+                let was_hidden = match observer.stay.start > before_end.start {
+                    true => !self.faults.is_calm(&before_end),
+                    false => !self.faults.is_clear(host, run.host, &before_end),
+                };
                 self.exemptions
                     .count("an ended node recovers: it was hidden at its end", was_hidden)
             }
