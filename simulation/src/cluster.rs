@@ -57,6 +57,11 @@ impl Sim {
     pub const CONNECTED: LinkLimits =
         LinkLimits::new(64 << 10, (1 << 20) + (64 << 10)).with_max_peers(Some(12));
 
+    /// Returns the limits of QUIC and TCP for reliable links, and otherwise those of UDP.
+    pub fn limits_of(is_reliable: bool) -> LinkLimits {
+        if is_reliable { Sim::CONNECTED } else { LinkLimits::default() }
+    }
+
     /// Creates an empty cluster. The seed and [the salt](salted) determine all randomness.
     pub fn new(seed: u64) -> Sim {
         Sim {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chitchat_protocol::LinkLimits;
 use chitchat_simulation::{Bottleneck, Links, Sim, SimCa};
 
 const MS: Duration = Duration::from_millis(1);
@@ -93,7 +92,7 @@ impl Case {
     pub(crate) fn cluster(&self, seed: u64) -> Sim {
         let nodes = self.count("nodes");
         let mut sim = self.network(seed);
-        let link = if self.has("conn") { Sim::CONNECTED } else { LinkLimits::default() };
+        let link = Sim::limits_of(self.has("conn"));
         let seeds = Vec::from_iter(0..self.count("hubs").max(1));
         for host in 0..nodes {
             let mut config = Sim::config(&format!("web{seed}-{host}"));

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use chitchat_protocol::{HostAddr, LinkLimits, NodeStatus, Timestamp};
+use chitchat_protocol::{HostAddr, NodeStatus, Timestamp};
 use chitchat_simulation::{Balancing, HostId, Sim, SimCa};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
@@ -69,7 +69,7 @@ impl Harness {
         let addr = Sim::addr_of(host);
         let mut config = Sim::config(&format!("node-{host}"));
         config.bound_addrs = vec![(Ipv4Addr::UNSPECIFIED, addr.port()).into()];
-        let link = if self.sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+        let link = Sim::limits_of(self.sim.links.is_reliable);
         self.sim.add_host_at(config, link, vec![addr], seeds.to_vec())
     }
 

@@ -76,7 +76,7 @@ fn a_crashed_process_is_noticed_by_all_within_two_or_three_intervals() {
 #[ignore = "takes minutes"]
 fn a_crash_among_a_thousand_nodes_is_noticed_within_three_intervals() {
     for is_reliable in [false, true] {
-        let link = if is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+        let link = Sim::limits_of(is_reliable);
         let mut sim = Sim::cluster_with(1, 1_000, link, |_| {});
         sim.links.is_reliable = is_reliable;
         sim.expect_within(80, "all see all", Sim::all_see_all);
@@ -290,7 +290,7 @@ fn two_hosts_that_have_rejected_their_own_messages_do_not_confirm_each_other_aft
 fn forge_refusals_of_distant_member(seed: u64) {
     let near = if seed.is_multiple_of(5) { 40 } else { 8 };
     let mut sim = settled(seed, near, seed % 2 == 1);
-    let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let link = Sim::limits_of(sim.links.is_reliable);
     let far = sim.add_host_with(Sim::config(&name(near)), link, &[0]);
     let one_way = Duration::from_millis([40, 100, 400][seed as usize % 3]);
     let pairs = (0..near).flat_map(|host| [(far, host), (host, far)]);

@@ -20,7 +20,7 @@ const SHAPES: [(usize, usize); 3] = [(2, 40_000), (300, 100), (1_100, 10)];
 ///
 /// The links have different rates, and all of them lose and reorder packets.
 fn chain(seed: u64, is_reliable: bool) -> Sim {
-    let link = if is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let link = Sim::limits_of(is_reliable);
     let mut sim = Sim::new(seed);
     sim.links.is_reliable = is_reliable;
     sim.links.delay = 10 * MS..30 * MS;

@@ -93,7 +93,7 @@ fn no_new_snapshot_has_a_key_that_has_expired() {
 #[test]
 fn a_transfer_ends_although_it_takes_longer_than_tombstones_are_kept() {
     for (is_reliable, loss) in first_cases(1, [(false, 0.03), (true, 0.0), (false, 0.0)]) {
-        let link = if is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+        let link = Sim::limits_of(is_reliable);
         let mut sim = Sim::cluster_with(1, 3, link, |config| {
             config.marked_for_deletion_grace_period = 30 * SECOND;
         });

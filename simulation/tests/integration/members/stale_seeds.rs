@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
+use chitchat_protocol::{Event, NodeStatus, Timestamp};
 use chitchat_simulation::{HostId, Sim, for_seeds_at_least, quick_or_full};
 
 use crate::detection::verdicts::{joins_alive, settled};
@@ -11,7 +11,7 @@ use crate::detection::verdicts::{joins_alive, settled};
 const OUTAGES: [u64; 5] = [6, 8, 11, 20, 90];
 
 fn join(sim: &mut Sim, within_rounds: u32) -> HostId {
-    let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let link = Sim::limits_of(sim.links.is_reliable);
     let new = sim.add_host_with(Sim::config("new"), link, &[0]);
     sim.start(new);
     sim.expect_within(within_rounds, "the join", |sim| sim.host(new).running().has_caught_up());

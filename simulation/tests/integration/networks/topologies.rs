@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_protocol::{ChitchatId, Event, LinkLimits, Timestamp};
+use chitchat_protocol::{ChitchatId, Event, Timestamp};
 use chitchat_simulation::{
     HostId, Sim, SimCa, first_cases, for_seeds, for_seeds_at_least, quick_or_full, salted,
     skips_in_quick_run, usually,
@@ -22,7 +22,7 @@ pub(crate) fn network(seed: u64, is_reliable: bool) -> Sim {
 
 /// Starts one node after the other, each with its seeds.
 pub(crate) fn start(sim: &mut Sim, count: usize, seeds_of: impl Fn(HostId) -> Vec<HostId>) {
-    let link = if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let link = Sim::limits_of(sim.links.is_reliable);
     for host in 0..count {
         sim.add_host_with(Sim::config(&format!("node-{host}")), link, &seeds_of(host));
         sim.start(host);

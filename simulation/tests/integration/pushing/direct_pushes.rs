@@ -38,7 +38,7 @@ fn distant_network(seed: u64, transport: Transport) -> Sim {
 }
 
 fn usual_link(sim: &Sim) -> LinkLimits {
-    if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() }
+    Sim::limits_of(sim.links.is_reliable)
 }
 
 /// Starts all nodes at the same time, and returns how long they take to see each other.

@@ -42,7 +42,7 @@ fn cluster(seed: u64, nodes: usize, is_reliable: bool) -> (Sim, LinkLimits) {
     sim.checker = None;
     sim.links.is_reliable = is_reliable;
     sim.ca = is_reliable.then(|| SimCa::new("ca"));
-    let link = if is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+    let link = Sim::limits_of(is_reliable);
     for host in 0..nodes {
         sim.add_host_with(Sim::config(&format!("node-{host}")), link, &[0]);
         sim.start(host);

@@ -82,7 +82,7 @@ impl Case {
         sim.checker = None;
         sim.links.is_reliable = self.is_reliable;
         sim.ca = self.is_reliable.then(|| SimCa::new("ca"));
-        let link = if self.is_reliable { Sim::CONNECTED } else { LinkLimits::default() };
+        let link = Sim::limits_of(self.is_reliable);
         if self.is_far {
             sim.links.loss = 0.02;
             sim.links.delay = Duration::from_millis(150)..Duration::from_millis(151);

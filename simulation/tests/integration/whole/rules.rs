@@ -22,7 +22,7 @@ fn means<const N: usize>(seeds: u32, figures: impl Fn(Sim) -> [f64; N]) -> [f64;
 }
 
 fn link(sim: &Sim) -> LinkLimits {
-    if sim.links.is_reliable { Sim::CONNECTED } else { LinkLimits::default() }
+    Sim::limits_of(sim.links.is_reliable)
 }
 
 fn seconds_until(sim: &mut Sim, condition: impl Fn(&Sim) -> bool) -> f64 {
