@@ -24,9 +24,7 @@ pub(crate) struct Removed {
 
 impl Removed {
     /// Returns the record of a member, or `None` if this node has never had its state.
-    ///
-    /// The caller sets `removed_at` when it stores the record.
-    pub(super) fn of(member: &Member) -> Option<Removed> {
+    pub(super) fn of(member: &Member, now: Timestamp) -> Option<Removed> {
         let version = member.copy.version();
         if version == 0 && member.min_state.version == 0 {
             return None;
@@ -45,7 +43,7 @@ impl Removed {
             incarnation: member.incarnation,
             heartbeat: member.vitals.heartbeat(),
             last_heartbeat_at: member.vitals.last_heartbeat_at(),
-            removed_at: Timestamp::MIN,
+            removed_at: now,
         })
     }
 }

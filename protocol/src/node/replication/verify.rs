@@ -215,9 +215,9 @@ impl Node {
 
         for _ in 0..MEMBERS_PER_STEP {
             let Some(node_id) = self.own.credentials.unchecked.pop() else { return };
-            // An earlier run has its own credential, which may be the one that was revoked.
+            // A record may be of another run, whose credential is the one that was revoked.
             if let Some(member) = self.members.get_mut(&node_id) {
-                member.earlier_run = None;
+                member.record = None;
             }
             let Some((incarnation, credentials)) = self.members.credentials(&node_id) else {
                 continue;

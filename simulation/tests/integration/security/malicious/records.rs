@@ -1,5 +1,4 @@
-//! A run whose state never arrives completely must not erase what is known of earlier runs (rule
-//! L7).
+//! A run whose state never arrives completely must not erase the record of a removed node (rule L7).
 
 use chitchat_protocol::{Incarnation, LogDelta};
 use chitchat_simulation::{Puppet, Sim};
@@ -15,8 +14,8 @@ fn state_of_run(harness: &Harness, run: u64, version: u64) -> LogDelta<'static> 
     harness.owner.signed(LogDelta { from: 0, ..delta })
 }
 
-/// Returns a node that has version 5 of the owner's second run.
-fn with_the_second_run() -> Harness {
+/// Returns a node that has removed the owner's second run, at version 5.
+fn after_a_removal() -> Harness {
     // A node keeps partial states until it has joined, for which it needs a real peer.
     let mut sim = cluster(1, 2);
     sim.expect_synced(20);
@@ -28,6 +27,10 @@ fn with_the_second_run() -> Harness {
     let mut harness = Harness { sim, mallory, owner };
     harness.relay([state_of_run(&harness, 2, 5)]);
     assert_eq!(harness.value(), Some("2.5"));
+
+    harness.sim.expect_within(40, "it is dead", |sim| !sim.host(0).lists_live("owner"));
+    harness.sim.with(0, |node, now| node.forget("owner", now)).expect("it is dead");
+    wait_for_removal(&mut harness);
     harness
 }
 
@@ -53,37 +56,23 @@ fn is_accepted(harness: &mut Harness, run: u64, version: u64) -> bool {
 }
 
 #[test]
-fn no_earlier_state_returns_after_restarts_that_ended_midway() {
+fn a_removed_node_stays_removed_after_restarts_that_ended_midway() {
     for last_run in [3, 4] {
-        let mut harness = with_the_second_run();
+        let mut harness = after_a_removal();
         (3..=last_run).for_each(|run| relay_a_part_of_run(&mut harness, run));
         wait_for_removal(&mut harness);
 
         assert!(!is_accepted(&mut harness, 1, 9), "an earlier run");
         assert!(!is_accepted(&mut harness, 2, 4), "an earlier version");
-        // Peers that missed the restart still gossip this one, and all must agree on the members.
-        assert!(is_accepted(&mut harness, 2, 5));
+        assert!(!is_accepted(&mut harness, 2, 5), "the removed state");
+        assert!(is_accepted(&mut harness, last_run, 5));
     }
-}
-
-#[test]
-fn a_removed_node_stays_removed_after_a_restart_that_ended_midway() {
-    let mut harness = with_the_second_run();
-    harness.sim.expect_within(40, "it is dead", |sim| !sim.host(0).lists_live("owner"));
-    harness.sim.with(0, |node, now| node.forget("owner", now)).expect("it is dead");
-    wait_for_removal(&mut harness);
-    relay_a_part_of_run(&mut harness, 3);
-    wait_for_removal(&mut harness);
-
-    assert!(!is_accepted(&mut harness, 1, 9), "an earlier run");
-    assert!(!is_accepted(&mut harness, 2, 5), "the removed run");
-    assert!(is_accepted(&mut harness, 3, 5));
 }
 
 /// A thief may have run the earlier incarnation, which must not lock out the real node.
 #[test]
 fn a_run_whose_certificate_is_revoked_during_a_restart_leaves_no_record() {
-    let mut harness = with_the_second_run();
+    let mut harness = after_a_removal();
     let ca = harness.sim.ca.clone().expect("the harness has one");
     harness.owner.notary = Some(ca.another_notary("owner", 1));
     relay_a_part_of_run(&mut harness, 3);
