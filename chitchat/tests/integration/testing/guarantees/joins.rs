@@ -26,7 +26,7 @@ pub(super) struct Joins {
 
 struct Join {
     started_at: Duration,
-    /// The versions that all synced nodes had at its start, and all that have become synced since.
+    /// The versions that all synced nodes had at its start.
     common: Vec<(ChitchatId, u64)>,
     /// What each seed had so long before the start that the others have it too, or list that seed as
     /// dead.
@@ -41,11 +41,10 @@ impl Joins {
         self.open.remove(&host);
     }
 
-    /// A node has become synced with this view, so those that are still joining may get no more.
-    fn record_synced(&mut self, host: usize, view: &ClusterStateSnapshot) {
-        self.open.remove(&host);
-        for join in self.open.values_mut() {
-            join.common.retain(|(id, version)| version_at(view, id) >= Some(*version));
+    /// A node may have founded a second cluster. Those that have joined it lack what it lacks.
+    fn record_split(&mut self, view: &ClusterStateSnapshot, has_joined_it: impl Fn(usize) -> bool) {
+        for (_, join) in self.open.iter_mut().filter(|(host, _)| has_joined_it(**host)) {
+            join.common.retain(|(id, _)| version_at(view, id).is_some());
         }
     }
 }
@@ -117,7 +116,12 @@ impl Harness<'_> {
             }
         }
         if let Some(snapshot) = synced {
-            self.joins.record_synced(host, snapshot);
+            self.joins.open.remove(&host);
+            if may_have_split {
+                let is_member =
+                    |other| version_at(snapshot, &self.cluster.node(other).id()).is_some();
+                self.joins.record_split(snapshot, is_member);
+            }
         } else if let Some(join) = self.joins.open.get_mut(&host) {
             join.has_met_cluster = has_met_cluster;
             join.may_have_split = may_have_split;

@@ -19,18 +19,17 @@ impl Harness<'_> {
             return Ok(());
         }
         let observer = self.run_of(&self.cluster.node(host).id());
+        let is_recent = observer.stay.start < run.ended_at + self.plain_timeout();
         let is_exempt = match appearance {
-            Appearance::Joined(_) => {
-                let is_recent = observer.stay.start < run.ended_at + self.plain_timeout();
-                self.exemptions
-                    .count("an ended node joins: its last heartbeat was recent", is_recent)
-            }
+            Appearance::Joined(_) => self
+                .exemptions
+                .count("an ended node joins: its last heartbeat was recent", is_recent),
             Appearance::Recovered(_) => {
                 // The verdict was then about the network, and the last heartbeats correct it.
                 let before_end =
                     run.ended_at.saturating_sub(self.plain_timeout())..run.ended_at + INTERVAL;
-                // A node that started later has its verdict from a peer, which may be any of them.
-                let was_hidden = match observer.stay.start > before_end.start {
+                // A node that started around that time has its verdict from any of its peers.
+                let was_hidden = match is_recent && observer.stay.start > before_end.start {
                     true => !self.faults.is_calm(&before_end),
                     false => !self.faults.is_clear(host, run.host, &before_end),
                 };
