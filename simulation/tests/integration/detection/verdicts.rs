@@ -120,15 +120,26 @@ fn a_request_that_an_outage_has_lost_does_not_replace_the_probe() {
 #[test]
 fn a_joiner_does_not_take_a_partition_of_its_seed_for_a_stall_of_the_member() {
     for_seeds(10, |seed| {
-        let mut sim = settled(seed, 3);
-        sim.links.partition(&[2], &[0, 1]);
-        sim.run_rounds(40);
+        for is_cut_off_too in [false, true] {
+            let mut sim = settled(seed, 3);
+            let joiner = sim.add_host(Sim::config("joiner"), &[0]);
+            sim.links.partition(&[2], if is_cut_off_too { &[0, 1, 3] } else { &[0, 1] });
+            sim.run_rounds(40);
 
-        let joiner = sim.add_host(Sim::config("joiner"), &[0]);
-        sim.start(joiner);
-        sim.expect_within(4, "it finds the member", |sim| sim.host(joiner).lists_live("node-2"));
+            sim.start(joiner);
+            if is_cut_off_too {
+                sim.run_rounds(40);
+                sim.links.heal();
+            }
+            let is_listed = |sim: &Sim| sim.host(joiner).lists_live("node-2");
+            sim.expect_within(
+                if is_cut_off_too { 40 } else { 4 },
+                "it finds the member",
+                is_listed,
+            );
 
-        sim.kill(2);
-        sim.expect_within(14, "the crash", |sim| !sim.host(joiner).lists_live("node-2"));
+            sim.kill(2);
+            sim.expect_within(14, "the crash", |sim| !is_listed(sim));
+        }
     });
 }
