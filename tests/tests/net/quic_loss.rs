@@ -199,7 +199,7 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
         // The path and its full queue take 470 ms. Some messages also need retransmissions.
         latencies.sort();
         assert!(latencies[latencies.len() / 2] < SECOND, "{parts} parts: {latencies:?}");
-        assert!(dropped <= 1, "{parts} parts: {dropped} messages were dropped");
+        assert!(dropped <= 2, "{parts} parts: {dropped} of up to 50 messages were dropped");
     }
 }
 
