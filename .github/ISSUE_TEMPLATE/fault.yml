@@ -17,7 +17,7 @@ body:
     attributes:
       label: Version, transport and cluster size
       description: Include the operating system, and whether there are containers or NAT between the nodes. If versions differ between nodes, list them.
-      placeholder: 0.4.0, QUIC, 12 nodes on Kubernetes, Linux 6.8
+      placeholder: 0.5.0, QUIC, 12 nodes on Kubernetes, Linux 6.8
     validations:
       required: true
   - type: textarea

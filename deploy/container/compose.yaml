@@ -2,8 +2,8 @@
 name: chitchat
 
 x-agent: &agent
-  # docker build -f deploy/container/Containerfile -t chitchat:0.4.0 .
-  image: chitchat:0.4.0
+  # docker build -f deploy/container/Containerfile -t chitchat:0.5.0 .
+  image: chitchat:0.5.0
   pull_policy: never
   environment:
     CHITCHAT_CLUSTER: try

@@ -42,8 +42,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: chitchat
-          # docker build -f deploy/container/Containerfile -t chitchat:0.4.0 .
-          image: chitchat:0.4.0
+          # docker build -f deploy/container/Containerfile -t chitchat:0.5.0 .
+          image: chitchat:0.5.0
           imagePullPolicy: IfNotPresent
           args: [agent]
           env:
