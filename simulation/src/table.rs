@@ -5,6 +5,7 @@
 use std::fmt;
 
 use crate::chance::repetitions;
+use crate::figure::expect_figure;
 use crate::seeds::worker_thread;
 
 /// A figure for which lower is better.
@@ -73,11 +74,13 @@ impl Table {
         std::env::var_os(self.write_variable).is_some()
     }
 
-    /// Measures the `chosen` cases, and panics if any is clearly worse than recorded.
+    /// Measures the `chosen` cases, and panics if any is clearly worse than recorded. Under a salt,
+    /// it only panics for more faults, and [lists](expect_figure) the other rows.
     ///
     /// If the file [is rewritten](Self::is_rewritten), it then lists `all` cases instead, with new
     /// figures for the chosen ones. These are the worst of several runs, so that a case that chance
     /// affects gets a wider limit.
+    #[track_caller]
     pub fn run(&'static self, all: &[&str], chosen: &[&str], measure: impl Fn(&str) -> Row + Sync) {
         let text = self.read();
         if self.is_rewritten() {
@@ -91,11 +94,16 @@ impl Table {
 
         let measured = on_two_threads(chosen, |case| self.confirmed(&text, || measure(case)));
         let complaints = self.complaints(&text, &measured);
-        assert!(
-            complaints.is_empty(),
-            "{complaints}\nIf that is a good trade, run again with {}=1.",
+        let report = format!(
+            "{complaints}\nIf that is a good trade, run again with {}=1, and without a salt.",
             self.write_variable
         );
+
+        let keeps_invariants = |row: &Row| {
+            self.recorded(&text, &row.case).is_some_and(|recorded| !row.has_more_faults(&recorded))
+        };
+        assert!(measured.iter().all(keeps_invariants), "{report}");
+        expect_figure(complaints.is_empty(), report);
     }
 
     /// Measures a case, and repeats that only if it seems worse than in `text`.
@@ -201,11 +209,18 @@ impl Row {
 
     /// Returns the names of the figures that are clearly worse than the recorded ones.
     pub fn worse_than(&self, recorded: &Row) -> Vec<&'static str> {
+        self.worse_columns(recorded).map(|column| column.name).collect()
+    }
+
+    fn has_more_faults(&self, recorded: &Row) -> bool {
+        self.worse_columns(recorded).any(Column::counts_faults)
+    }
+
+    fn worse_columns(&self, recorded: &Row) -> impl Iterator<Item = &'static Column> {
         let columns = self.table.columns.iter().zip(self.figures.iter().zip(&recorded.figures));
         columns
             .filter(|(column, (now, before))| **now > **before * column.factor + column.slack)
-            .map(|(column, _)| column.name)
-            .collect()
+            .map(|(column, _)| column)
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod cores;
 pub mod detector;
+pub mod figure;
 pub mod log;
 pub mod ports;
 pub mod process;

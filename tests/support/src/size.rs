@@ -1,4 +1,4 @@
-//! Chooses between the quick default run and the full run, which `.ci/run` uses.
+//! Chooses between the quick default run and the full run, which `.ci/run full` uses.
 //!
 //! The quick run may use fewer seeds, nodes, repetitions or bytes. It must keep every kind of test,
 //! every transport and every attack.
