@@ -1,6 +1,6 @@
 //! Frequent writes (rule N5), and nodes with far more than the default `push_bytes_per_second` (N7).
 
-use chitchat_simulation::{quick_or_full, usually};
+use chitchat_simulation::{quick_or_full, usual_figure, usually};
 
 use crate::run::{SEEDS, measure};
 use crate::table::Row;
@@ -49,7 +49,7 @@ fn nodes_with_the_default_are_not_slowed_down_by_the_others() {
                 assert!(mixed.figure("false deaths") == 0.0, "{mixed}");
                 mixed.figure("median") / baseline.figure("median")
             };
-            usually(slowdown, |slowdown| *slowdown <= 1.1);
+            usual_figure(slowdown, |slowdown| *slowdown <= 1.1);
         }
     }
 }
@@ -104,7 +104,7 @@ fn behind_a_full_link_between_sites_all_nodes_batch() {
 fn a_reader_behind_a_slow_link_with_a_deep_queue_keeps_up_with_batches() {
     let line = "conn nodes=10 rate=200 reader_kbit=128 queue=3000 secs=20";
     // With about one seed of six, writes take as long as the full queue.
-    usually(|| measure(line, &SEEDS).figure("median"), |median| *median < 1_500.0);
+    usual_figure(|| measure(line, &SEEDS).figure("median"), |median| *median < 1_500.0);
 }
 
 #[test]
@@ -138,13 +138,13 @@ fn a_warm_large_write_needs_no_confirmation_over_quic() {
 #[test]
 fn a_first_large_write_starts_as_slowly_as_with_the_default() {
     let line = format!("{QUIC} {LARGE_WRITES} first writer_kbit=256 queue=12000");
-    let slowdown_and_deaths = || {
-        let fast = row(&format!("{line} fast=8"));
-        (fast.figure("median") / row(&line).figure("median"), fast.figure("false deaths"))
-    };
+    let fast = || row(&format!("{line} fast=8"));
+
+    let slowdown = || fast().figure("median") / row(&line).figure("median");
+    usual_figure(slowdown, |slowdown| *slowdown <= 1.1);
 
     // The queue is longer than the timeout, so it causes a false positive in rare cases.
-    usually(slowdown_and_deaths, |(slowdown, deaths)| *slowdown <= 1.1 && *deaths == 0.0);
+    usually(|| fast().figure("false deaths"), |deaths| *deaths == 0.0);
 }
 
 /// Over TCP, heartbeats would wait behind larger windows, and UDP has no congestion control.

@@ -1,7 +1,7 @@
 //! Changes the conditions under a running load. The times in which latency and traffic must recover
 //! are those that `benches/README.md` states.
 
-use chitchat_simulation::{quick_or_full, usually};
+use chitchat_simulation::{quick_or_full, usual_figure};
 
 use crate::run::{SEEDS, measure};
 
@@ -41,7 +41,7 @@ fn assert_recovery(loads: &[&str], disturbance: &str, seconds: u32) {
             let worse = recovered.worse_than(&undisturbed).join(", ");
             (!worse.is_empty()).then(|| format!("{recovered}, worse than {undisturbed}: {worse}"))
         };
-        usually(complaint, Option::is_none);
+        usual_figure(complaint, Option::is_none);
     }
 }
 

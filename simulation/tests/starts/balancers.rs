@@ -1,6 +1,6 @@
 //! A load balancer may send a node back to itself (rule P14).
 
-use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds_at_least, text_of, usually};
+use chitchat_simulation::{Balancing, Bottleneck, Sim, for_seeds_at_least, text_of, usual_figure};
 
 use crate::harness::{BALANCER, Harness, MS, SECOND, first};
 
@@ -16,7 +16,7 @@ fn nodes_that_start_in_the_order_of_their_balancer_form_one_cluster() {
                 harness.sim.expect_within(4, "one cluster", Sim::all_see_all);
                 starts
             };
-            usually(starts, |starts| starts.iter().all(|start| start.is_prompt(3 * SECOND)));
+            usual_figure(starts, |starts| starts.iter().all(|start| start.is_prompt(3 * SECOND)));
         }
     });
 }

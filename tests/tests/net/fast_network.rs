@@ -5,6 +5,7 @@ use std::time::Duration;
 use chitchat::quic::QuicConfig;
 use chitchat::{ChitchatConfigBuilder, ChitchatHandle};
 use chitchat_conditions::{LinkProfile, Network};
+use chitchat_test_support::figure::expect_figure;
 use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_test_support::wait::until;
 use tokio::time::{Instant, sleep};
@@ -79,7 +80,7 @@ async fn by_default_nodes_that_cannot_keep_all_connections_do_not_reopen_them() 
 
     let cost = cost(&quic, ChitchatConfigBuilder::lan, 0).await;
     // Direct pushes would reopen at least three per write, and each counts at both of its ends.
-    assert!(cost.handshakes <= 70, "{cost:?}");
+    expect_figure(cost.handshakes <= 70, format!("{cost:?}"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,6 +102,7 @@ async fn nodes_that_cannot_keep_all_connections_are_about_as_fast_as_with_the_de
         let is_as_fast = fast.mean_latency < usual.mean_latency.mul_f64(slowdown);
         // Small counts vary widely, so allow one more handshake per write.
         let is_as_cheap = fast.handshakes <= usual.handshakes * 5 / 4 + 20;
-        assert!(is_as_fast && is_as_cheap, "{max_connections}: {fast:?} against {usual:?}");
+        let costs = format!("{max_connections}: {fast:?} against {usual:?}");
+        expect_figure(is_as_fast && is_as_cheap, costs);
     }
 }

@@ -9,6 +9,7 @@ use chitchat::ChitchatHandle;
 use chitchat::transport::{Destination, Inbound, TransportReceiver, TransportSender};
 use chitchat_conditions::{LinkProfile, Network};
 use chitchat_simulation::text_of;
+use chitchat_test_support::figure::expect_figure;
 use chitchat_test_support::size::skips_in_quick_run;
 use chitchat_test_support::wait::soon;
 use tokio::time::{Instant, sleep};
@@ -43,7 +44,7 @@ async fn join(link: LinkProfile, values: usize, seed: u64) -> Duration {
 
     // A window that overflows the transport's queue would lose many messages.
     let dropped = owner.stats().transport.dropped_sending;
-    assert!(dropped <= 2, "{dropped} messages were dropped");
+    expect_figure(dropped <= 2, format!("{dropped} messages were dropped"));
     begin.elapsed()
 }
 

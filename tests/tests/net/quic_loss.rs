@@ -14,6 +14,7 @@ use chitchat::transport::{
 };
 use chitchat::{ChitchatHandle, Event};
 use chitchat_conditions::{Host, LinkProfile, Network};
+use chitchat_test_support::figure::expect_figure;
 use chitchat_test_support::size::quick_or_full;
 use chitchat_test_support::text::incompressible;
 use chitchat_test_support::wait::{soon, until};
@@ -198,8 +199,9 @@ async fn small_messages_overtake_a_large_transfer_on_a_long_lossy_link() {
 
         // The path and its full queue take 470 ms. Some messages also need retransmissions.
         latencies.sort();
-        assert!(latencies[latencies.len() / 2] < SECOND, "{parts} parts: {latencies:?}");
-        assert!(dropped <= 2, "{parts} parts: {dropped} of up to 50 messages were dropped");
+        let median = latencies[latencies.len() / 2];
+        expect_figure(median < SECOND, format!("{parts} parts: {latencies:?}"));
+        expect_figure(dropped <= 2, format!("{parts} parts: {dropped} of up to 50 were dropped"));
     }
 }
 
@@ -473,7 +475,7 @@ async fn lost_packets_do_not_stop_later_writes_from_being_pushed() {
         let latencies = time_writes(&nodes, 5_000, 3, SECOND).await;
 
         // A pull would add a round trip to the 75 ms that the data takes.
-        assert!(latencies.iter().all(|ms| *ms < 225), "seed {seed}: {latencies:?}");
+        expect_figure(latencies.iter().all(|ms| *ms < 225), format!("seed {seed}: {latencies:?}"));
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
 use chitchat::{CloseReason, Error, NodeStatus};
+use chitchat_test_support::figure::expect_figure;
 use chitchat_test_support::log::Log;
 use chitchat_test_support::salt::salted;
 use chitchat_test_support::size::{quick_or_full, seeds_to_run};
@@ -327,7 +328,7 @@ fn a_whole_cluster_shuts_down_within_two_intervals_and_without_a_warning() {
                 together.node(node).set("last", noise(seed, len)).unwrap();
             }
             let took = shut_down(&together, 0..nodes).await;
-            assert!(took <= limit, "together, {nodes} nodes with {len} bytes: {took:?}");
+            expect_figure(took <= limit, format!("together, {nodes} nodes, {len} bytes: {took:?}"));
 
             let in_turn = cluster(seed, nodes).await;
             for node in 0..nodes {
@@ -335,7 +336,7 @@ fn a_whole_cluster_shuts_down_within_two_intervals_and_without_a_warning() {
             }
             for node in 0..nodes {
                 let took = shut_down(&in_turn, [node]).await;
-                assert!(took <= limit, "node {node} of {nodes} with {len} bytes: {took:?}");
+                expect_figure(took <= limit, format!("{node} of {nodes}, {len} bytes: {took:?}"));
             }
             assert_eq!(warnings(&log), 0);
         });

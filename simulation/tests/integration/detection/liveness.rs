@@ -7,7 +7,7 @@ use std::time::Duration;
 use chitchat_protocol::message::Content;
 use chitchat_protocol::{Event, NodeStatus, Notice};
 use chitchat_simulation::{
-    HostId, Sim, Tail, first_cases, fixed_seeds, quick_or_full, usually, worker_thread,
+    HostId, Sim, Tail, first_cases, fixed_seeds, quick_or_full, usual_figure, worker_thread,
 };
 
 const HALF_AN_HOUR: Duration = Duration::from_mins(30);
@@ -377,7 +377,7 @@ fn a_death_is_noticed_in_time_although_messages_take_long() {
             }
             taken
         };
-        usually(time_to_notice, |taken| *taken <= Duration::from_millis(500) * rounds);
+        usual_figure(time_to_notice, |taken| *taken <= Duration::from_millis(500) * rounds);
     }
 }
 

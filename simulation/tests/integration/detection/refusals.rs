@@ -6,8 +6,8 @@ use std::time::Duration;
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_protocol::{Event, LinkLimits, NodeStatus, Timestamp};
 use chitchat_simulation::{
-    Bottleneck, Captured, HostId, Puppet, Sim, first_cases, for_seeds, for_seeds_at_least,
-    quick_or_full, skips_in_quick_run, text_of, usually,
+    Bottleneck, Captured, HostId, Puppet, Sim, expect_figure, first_cases, for_seeds,
+    for_seeds_at_least, quick_or_full, skips_in_quick_run, text_of, usual_figure,
 };
 
 use crate::networks::topologies::{expect_no_false_death, network, start};
@@ -67,7 +67,8 @@ fn a_crashed_process_is_noticed_by_all_within_two_or_three_intervals() {
                 assert!(is_port_closed(&sim, 0, count - 1));
                 median
             });
-            assert!(median <= INTERVAL * intervals, "{count}, {is_reliable}: {median:?}");
+            let is_prompt = median <= INTERVAL * intervals;
+            expect_figure(is_prompt, format!("{count}, {is_reliable}: {median:?}"));
         }
     }
 }
@@ -482,7 +483,7 @@ fn a_member_with_two_addresses_is_dead_only_if_both_refuse() {
     };
 
     // With about one seed of 35, it takes one or two rounds more.
-    usually(detection_time, |time| *time <= INTERVAL * 4);
+    usual_figure(detection_time, |time| *time <= INTERVAL * 4);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chitchat_protocol::{Config, LinkLimits, NodeStatus};
 use chitchat_simulation::{
-    HostId, Sim, for_seeds, quick_or_full, salted, skips_in_quick_run, usually,
+    HostId, Sim, for_seeds, quick_or_full, salted, skips_in_quick_run, usual_figure,
 };
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -69,7 +69,7 @@ fn the_extra_time_grows_with_the_share_of_silent_members_up_to_the_setting() {
         assert!(miss < INTERVAL * 2, "{crashed}: {taken:?}, and {lone:?} for one");
     }
     // Members that cannot be reached have a little longer in any case (rule D10).
-    usually(|| time_to_notice(20, Some(Duration::ZERO)), |taken| *taken < INTERVAL * 13);
+    usual_figure(|| time_to_notice(20, Some(Duration::ZERO)), |taken| *taken < INTERVAL * 13);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chitchat_protocol::{ChitchatId, Event, Timestamp};
 use chitchat_simulation::{
     HostId, Sim, SimCa, first_cases, for_seeds, for_seeds_at_least, quick_or_full, salted,
-    skips_in_quick_run, usually,
+    skips_in_quick_run, usual_figure,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -128,7 +128,7 @@ fn a_gateway_keeps_asking_the_other_site_although_its_own_site_answers() {
 }
 
 fn expect_no_false_death_in_random_topology(seed: u64) {
-    usually(|| share_of_detection_limit(seed), |share| *share <= 1.0);
+    usual_figure(|| share_of_detection_limit(seed), |share| *share <= 1.0);
 }
 
 /// Runs a random topology without a false positive, and returns how late it detects a crash.

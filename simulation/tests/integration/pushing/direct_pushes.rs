@@ -8,7 +8,7 @@ use chitchat_protocol::message::{Content, Gossip, Message};
 use chitchat_protocol::{LinkLimits, NodeStatus};
 use chitchat_simulation::{
     Bottleneck, Captured, HostId, Sim, first_cases, for_seeds, quick_or_full, skips_in_quick_run,
-    text_of, usually,
+    text_of, usual_figure,
 };
 
 use crate::networks::topologies::{expect_no_false_death, network};
@@ -127,7 +127,7 @@ fn a_small_write_takes_one_hop_and_one_push_per_node_over_quic_and_udp() {
 
     assert_eq!(hops_and_pushes(Transport::Quic), (1, 19));
     // An occasional write takes a second hop.
-    usually(|| hops_and_pushes(Transport::Udp), |figures| *figures == (1, 19));
+    usual_figure(|| hops_and_pushes(Transport::Udp), |figures| *figures == (1, 19));
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn a_crashed_or_paused_member_does_not_send_writes_back_to_the_tree() {
             };
 
             // Once the writer has given up on it, the tree looks for another path.
-            usually(slowest_until_dead, |slowest| *slowest < 10 * HOP);
+            usual_figure(slowest_until_dead, |slowest| *slowest < 10 * HOP);
         }
     });
 }
@@ -371,7 +371,9 @@ fn a_member_that_the_writer_cannot_reach_gets_writes_through_a_relay() {
             let direct = [FAST, DEFAULT].map(|rate| latency(settled(network(), 20, rate)));
             (latency(settled_as_tree(network(), 20)), direct)
         };
-        usually(by_tree_and_direct, |(by_tree, direct)| direct.iter().all(|time| time <= by_tree));
+        usual_figure(by_tree_and_direct, |(by_tree, direct)| {
+            direct.iter().all(|time| time <= by_tree)
+        });
     }
 }
 

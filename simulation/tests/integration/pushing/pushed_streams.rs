@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat_protocol::Event;
-use chitchat_simulation::{Bottleneck, Captured, HostId, Sim, quick_or_full, text_of, usually};
+use chitchat_simulation::{
+    Bottleneck, Captured, HostId, Sim, expect_figure, quick_or_full, text_of, usual_figure,
+};
 
 use crate::networks::topologies::{expect_no_false_death, network, start};
 
@@ -77,9 +79,12 @@ fn a_first_write_needs_no_pull_even_on_new_connections() {
         let pulls_of_joins = pulls(&sim);
         sim.set(3, "key", &text_of(LEN, 0));
         sim.run_for(25 * MS);
-        (sim.all_equal(), pulls(&sim) - pulls_of_joins)
+        let figures = (sim.all_equal(), pulls(&sim) - pulls_of_joins);
+
+        sim.expect_within(20, "the write arrives", Sim::all_equal);
+        figures
     };
-    usually(arrival_and_pulls, |figures| *figures == (true, 0));
+    usual_figure(arrival_and_pulls, |figures| *figures == (true, 0));
 }
 
 #[test]
@@ -200,7 +205,8 @@ fn large_writes_keep_their_relays_while_response_times_vary() {
 
     // The mean is under a tenth, but in a single cluster, over half of the writes can change one.
     let max_percent = quick_or_full(85, 20);
-    assert!(changes.iter().sum::<u64>() * 100 < seeds * WRITES * max_percent, "{changes:?}");
+    let are_rare = changes.iter().sum::<u64>() * 100 < seeds * WRITES * max_percent;
+    expect_figure(are_rare, format!("changes of relays: {changes:?}"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use chitchat_protocol::Event;
 use chitchat_protocol::message::{Content, Gossip};
 use chitchat_simulation::{
     Captured, HostId, Sim, for_seeds, for_seeds_at_least, quick_or_full, skips_in_quick_run,
-    text_of, usually,
+    text_of, usual_figure, usually,
 };
 
 use crate::networks::topologies::{network, start};
@@ -150,7 +150,7 @@ fn without_relay(seed: u64) -> Sim {
 #[test]
 fn a_branch_whose_relay_is_paused_or_has_crashed_gets_the_write_after_one_list() {
     for seed in 0..quick_or_full(4, 8) {
-        usually(|| delay(&mut without_relay(seed), 0), |taken| *taken < AFTER_A_LIST);
+        usual_figure(|| delay(&mut without_relay(seed), 0), |taken| *taken < AFTER_A_LIST);
     }
 }
 
@@ -264,7 +264,7 @@ fn a_push_that_leaves_a_gap_is_passed_on_when_that_is_filled() {
         sim.links.heal();
         delay(&mut sim, 0)
     };
-    usually(delay_after_gap, |taken| *taken < 10 * HOP);
+    usual_figure(delay_after_gap, |taken| *taken < 10 * HOP);
 }
 
 #[test]

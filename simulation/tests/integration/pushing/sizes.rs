@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chitchat_protocol::Counters;
-use chitchat_simulation::{Bottleneck, HostId, Sim, first_cases, text_of, usually};
+use chitchat_simulation::{Bottleneck, HostId, Sim, first_cases, text_of, usual_figure};
 
 use crate::networks::topologies::{expect_no_false_death, network, start};
 
@@ -46,7 +46,7 @@ fn a_connection_pushes_what_a_datagram_has_to_offer() {
             assert_eq!(was_offered, is_offered, "{len} bytes");
             total(&sim, |counters| counters.pulls) > pulls
         };
-        usually(was_pulled, |was_pulled| *was_pulled == is_pulled);
+        usual_figure(was_pulled, |was_pulled| *was_pulled == is_pulled);
     }
 }
 

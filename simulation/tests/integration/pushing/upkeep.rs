@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chitchat_simulation::{Sim, fixed_seeds, usually};
+use chitchat_simulation::{Sim, fixed_seeds, usual_figure};
 
 const ONE_WAY: Duration = Duration::from_millis(25);
 
@@ -22,7 +22,11 @@ fn needs_no_handshake(seed: u64, idle_seconds: u64) -> bool {
     sim.run_for(Duration::from_secs(idle_seconds));
     sim.set(11, "key", "value");
     sim.run_for(ONE_WAY * 4);
-    sim.all_have(0..count, "node-11", "key", Some("value"))
+    let has_arrived = |sim: &Sim| sim.all_have(0..count, "node-11", "key", Some("value"));
+    let is_prompt = has_arrived(&sim);
+
+    sim.expect_within(20, "the write arrives", has_arrived);
+    is_prompt
 }
 
 #[test]
@@ -32,5 +36,5 @@ fn a_rare_write_waits_for_no_handshake() {
     }
 
     // In the first minute, about one write in ten still finds a connection missing.
-    usually(|| needs_no_handshake(1, 8), |is_warm| *is_warm);
+    usual_figure(|| needs_no_handshake(1, 8), |is_warm| *is_warm);
 }

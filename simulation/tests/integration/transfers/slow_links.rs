@@ -5,7 +5,7 @@ use std::time::Duration;
 use chitchat_protocol::{LinkLimits, Notice};
 use chitchat_simulation::{
     Bottleneck, HostId, Sim, SimCa, for_seeds, for_seeds_at_least, salted, skips_in_quick_run,
-    text_of, usually,
+    text_of, usual_figure,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -173,7 +173,7 @@ fn values_of_a_megabyte_cross_a_slow_link_once() {
 fn a_first_write_that_saturates_a_fast_uplink_is_left_to_its_first_readers() {
     // There are seven readers.
     let case = Case { slow: Slow::Writer, kbit: 100_000, values: 1, ..USUAL };
-    usually(|| case.check_with_copies(1, 7.0 * 1.1), |copies| *copies <= 5.0);
+    usual_figure(|| case.check_with_copies(1, 7.0 * 1.1), |copies| *copies <= 5.0);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn any_state_crosses_any_link_at_about_its_rate() {
         case.check_with_copies(seed, copies * RARE) / copies
     };
 
-    for_seeds(40, |seed| usually(|| share_of_limit(seed), |share| *share <= 1.0));
+    for_seeds(40, |seed| usual_figure(|| share_of_limit(seed), |share| *share <= 1.0));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_state_crosses_a_long_and_lossy_link() {
         case.finish(&mut case.begin(seed), within.mul_f64(RARE), copies * RARE) / copies
     };
 
-    for_seeds(16, |seed| usually(|| share_of_limit(seed), |share| *share <= 1.0));
+    for_seeds(16, |seed| usual_figure(|| share_of_limit(seed), |share| *share <= 1.0));
 }
 
 #[test]

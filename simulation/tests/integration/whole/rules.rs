@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Target, Timestamp};
 use chitchat_simulation::{
-    Bottleneck, HostId, Sim, quick_or_full, skips_in_quick_run, text_of, usually,
+    Bottleneck, HostId, Sim, quick_or_full, skips_in_quick_run, text_of, usual_figure,
 };
 
 use crate::networks::topologies::{crash, network, start};
@@ -292,7 +292,7 @@ fn two_sites_with_one_link_between_them_soon_see_each_other() {
         start(&mut sim, 40, |host| vec![if host <= 20 { 0 } else { 20 }]);
         [sim.now().since(begin).as_secs_f64()]
     };
-    usually(|| means(4, seconds_to_meet), |[seconds]| *seconds < 1.6);
+    usual_figure(|| means(4, seconds_to_meet), |[seconds]| *seconds < 1.6);
 }
 
 #[test]

@@ -42,7 +42,10 @@ fn a_small_write_reaches_up_to_32_nodes_in_one_hop() {
 
     assert_eq!([20, 32].map(|count| indirect_writes(Transport::Quic, count)), [0, 0]);
     // An occasional write takes a second hop.
-    usually(|| indirect_writes(Transport::Udp, 16), |indirect| *indirect <= quick_or_full(0, 1));
+    usual_figure(
+        || indirect_writes(Transport::Udp, 16),
+        |indirect| *indirect <= quick_or_full(0, 1),
+    );
 }
 
 #[test]
