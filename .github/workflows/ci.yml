@@ -16,28 +16,12 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # The Linux job has these checks too, but this one reports within minutes.
-  lint:
-    name: Formatting, Clippy and rustdoc
-    if: github.event_name != 'schedule'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v7
-        with:
-          persist-credentials: false
-      - name: Install the Rust version of the Linux job
-        run: |
-          rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt --no-self-update
-          rustup default 1.100.1
-      - run: cargo fmt --all --check
-      - uses: Swatinem/rust-cache@v2
-        with:
-          save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: .ci/run clippy docs
-
   linux:
-    name: ${{ github.event_name == 'schedule' && 'New seeds, dependencies and advisories' || 'All checks on Linux' }}
+    name: .ci/run ${{ matrix.checks }}
+    strategy:
+      fail-fast: false
+      matrix:
+        checks: ${{ fromJSON(github.event_name == 'schedule' && '["full", "daily"]' || '["gate", "network", "api upgrade"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # .ci/run installs Debian packages, and its tests need network namespaces and IPv6.
@@ -64,13 +48,10 @@ jobs:
         with:
           # The scripts pin the tools and the release that this directory holds.
           cache-directories: ~/.cache/chitchat-ci
-          key: ${{ hashFiles('.ci/lib.sh', '.ci/parts/*') }}
-          # The scheduled run builds other versions of the dependencies.
+          key: ${{ matrix.checks }}-${{ hashFiles('.ci/lib.sh', '.ci/parts/*') }}
+          # `daily` builds other versions of the dependencies.
           save-if: ${{ github.event_name == 'push' }}
-      - run: .ci/run
-        if: github.event_name != 'schedule'
-      - run: .ci/run daily
-        if: github.event_name == 'schedule'
+      - run: .ci/run ${{ matrix.checks }}
 
   # Not in a container, because it uses the runner's Docker.
   containers:

@@ -1,4 +1,4 @@
-//! Chooses between the quick default run of the unit tests and the full run, which `.ci/run` uses.
+//! Chooses between the quick default run of the unit tests and the full one of `.ci/run full`.
 
 /// Returns `full` if `CHITCHAT_ALL_SEEDS=1` is set, and `quick` otherwise.
 pub(crate) fn quick_or_full<T>(quick: T, full: T) -> T {

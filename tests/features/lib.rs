@@ -5,7 +5,7 @@
 //! `cargo test --workspace` adds those of their dev-dependencies. This member asks for the
 //! difference, so that both sets are equal. `.ci/run style` checks that they are.
 //!
-//! `.ci/run features` selects this member too. It then compiles only the crates whose features it
-//! changes, and takes the core and most dependencies from the tests' build.
+//! `.ci/run features` and `.ci/run network` select this member too. They then compile only the crates
+//! whose features they change, and take the core and most dependencies from the tests' build.
 //!
 //! A build with `-p chitchat-agent`, as for a package, gets none of these features.
