@@ -105,14 +105,9 @@ def summary(data: Data) -> Rows:
 
     return [
         ["on loopback", "this library, QUIC", "Quickwit's 0.13.0"],
-        of_writes("latency, 25 nodes at 25 writes/s in total (ms)", RATES[0], WARM),
-        of_writes("latency at 200 writes/s (ms)", RATES[1], WARM),
-        of_writes("latency at 400 writes/s, where nodes batch (ms)", RATES[2], WARM),
-        [
-            "latency at 400 writes/s, with the fast network preset (ms)",
-            middle(of_load(data, RATES[2], "fast", WARM)),
-            "",
-        ],
+        of_writes("median latency to all 25 nodes, at 25 writes/s (ms)", RATES[0], WARM),
+        of_writes("at 200 writes/s (ms)", RATES[1], WARM),
+        of_writes("at 400 writes/s (ms)", RATES[2], WARM),
         of_idle("idle traffic per node, 100 nodes (bytes/s)", IDLE_TRAFFIC),
         of_idle("time to detect a crashed process on Linux (s)", CRASH),
     ]
