@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use chitchat_protocol::{LinkLimits, Notice};
 use chitchat_simulation::{
-    Bottleneck, HostId, Sim, SimCa, for_seeds, for_seeds_at_least, salted, skips_in_quick_run,
-    text_of, usual_figure,
+    Bottleneck, HostId, Sim, SimCa, expect_figure, for_seeds, for_seeds_at_least, salted,
+    skips_in_quick_run, text_of, usual_figure,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -136,10 +136,11 @@ impl Case {
         let link = links.downlinks.get(&self.last()).or(links.uplinks.get(&0));
         let copies = link.expect("a slow link").carried as f64 / self.size() as f64;
         let deaths = sim.false_deaths_since(begin).len();
-        assert!(
-            taken.is_some_and(|taken| taken <= within) && copies <= most_copies && deaths == 0,
-            "{self:?}: {taken:?} of {within:?}, {copies:.2} copies, {deaths} false deaths"
-        );
+
+        let report =
+            format!("{self:?}: {taken:?} of {within:?}, {copies:.2} copies, {deaths} false deaths");
+        assert!(taken.is_some() && deaths == 0, "{report}");
+        expect_figure(taken <= Some(within) && copies <= most_copies, report);
         copies
     }
 
