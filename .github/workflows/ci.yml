@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        checks: ${{ fromJSON(github.event_name == 'schedule' && '["full", "daily"]' || '["gate", "network", "api upgrade"]') }}
+        checks: ${{ fromJSON(contains('push pull_request', github.event_name) && '["gate", "network", "api upgrade"]' || '["full", "daily"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # .ci/run installs Debian packages, and its tests need network namespaces and IPv6.

@@ -31,9 +31,9 @@ pub fn expect_figure(is_within_limit: bool, details: impl Display) {
     let test = thread.name().unwrap_or_default();
     let details = details.to_string();
     let lines = details.lines().filter(|line| !line.is_empty());
-    let indented: String = lines.map(|line| format!("missed:     {line}\n")).collect();
+    let indented: String = lines.map(|line| format!("missed figure:     {line}\n")).collect();
 
     // The test harness would hide the output of `eprintln!`, because the test passes.
-    let report = format!("missed: {test} at {}\n{indented}", Location::caller());
+    let report = format!("missed figure: {test} at {}\n{indented}", Location::caller());
     io::stderr().write_all(report.as_bytes()).expect("the miss is reported");
 }

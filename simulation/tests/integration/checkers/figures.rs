@@ -54,7 +54,8 @@ fn verdicts(miss: &str) -> [Verdict; 2] {
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(text.contains("running 1 test"), "{text}");
 
-        let lists = |part| text.lines().any(|it| it.starts_with("missed: ") && it.contains(part));
+        let list = || text.lines().filter(|line| line.starts_with("missed figure: "));
+        let lists = |part| list().any(|line| line.contains(part));
         let is_listed = lists("checkers::figures::misses") && lists("figures.rs:") && lists("77");
         match (output.status.success(), is_listed) {
             (true, false) => Verdict::Passes,
