@@ -29,7 +29,12 @@ impl Sim {
     /// Whether all running nodes agree on the incarnation, keys, versions and watermark of each
     /// other.
     pub fn all_equal(&self) -> bool {
-        let states: Vec<_> = self.running().map(|(_, host)| host.snapshot()).collect();
+        self.are_equal(self.running().map(|(host, _)| host))
+    }
+
+    /// Like [`Sim::all_equal`], but only among these hosts, which must be running.
+    pub fn are_equal(&self, hosts: impl IntoIterator<Item = HostId>) -> bool {
+        let states: Vec<_> = hosts.into_iter().map(|host| self.host(host).snapshot()).collect();
         let own: Vec<_> = states.iter().filter_map(|state| state.self_state()).collect();
         own.len() == states.len()
             && own.iter().all(|own| {
