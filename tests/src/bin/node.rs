@@ -10,10 +10,11 @@
 //! - `joined|left|failed|recovered NODE_ID GENERATION`,
 //! - `addrs NODE_ID ADDR…` whenever a node's advertised addresses change,
 //! - `key OWNER KEY VALUE` for each key that is set,
-//! - `stats JSON` and `id NODE_ID GENERATION` on request.
+//! - `stats JSON` and `id NODE_ID GENERATION` on request,
+//! - `measured NODE_ID true|false` on request: whether it has measured the round trip to that node.
 //!
-//! Accepts the commands `set KEY VALUE`, `seed ADDR`, `stats` and `id` on standard input. When that
-//! is closed, the node leaves and exits. Logs to standard error.
+//! Accepts the commands `set KEY VALUE`, `seed ADDR`, `stats`, `id` and `measured NODE_ID` on standard
+//! input. When that is closed, the node leaves and exits. Logs to standard error.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -121,6 +122,10 @@ fn obey(node: &ChitchatHandle, line: &str) -> Result<(), Failure> {
         ["seed", addr] => node.set_seeds([addr])?,
         ["stats"] => print(&format!("stats {}", serde_json::to_string(&node.stats())?))?,
         ["id"] => print_id(node)?,
+        ["measured", peer] => {
+            let round_trip = node.node_health(peer)?.and_then(|health| health.round_trip);
+            print(&format!("measured {peer} {}", round_trip.is_some()))?;
+        }
         _ => return Err(format!("{line:?} is no command").into()),
     }
     Ok(())

@@ -140,6 +140,9 @@ fn a_killed_peer_is_one_warning_with_the_true_cause(transport: &'static str) {
     let [a, b, c]: [Process; 3] =
         start(&starter, &["a", "b", "c"], "500").try_into().ok().expect("three");
     expect_live(&[&a, &b, &c], "a b c");
+    // A node lists c before it has connected to it. If c dies during that handshake, the node waits
+    // for the handshake's timeout, and cannot confirm the closed port to the other.
+    until("both have reached c", &[&a, &b], || a.has_measured("c") && b.has_measured("c"));
     c.kill();
     expect_live(&[&a, &b], "a b");
     // They keep trying to reach it.

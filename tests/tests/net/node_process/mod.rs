@@ -188,6 +188,11 @@ impl Process {
         self.request("id")
     }
 
+    /// Whether that node has replied directly to a request of this one.
+    pub(crate) fn has_measured(&self, node_id: &str) -> bool {
+        self.request(&format!("measured {node_id}")) == "true"
+    }
+
     pub(crate) fn stats(&self) -> serde_json::Value {
         serde_json::from_str(&self.request("stats")).expect("JSON")
     }
