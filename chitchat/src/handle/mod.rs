@@ -741,6 +741,10 @@ impl ChitchatHandle {
     ///
     /// If the time runs out or all peers are marked dead, it logs a warning and returns `Ok`.
     ///
+    /// It then delivers what was written to its [streams](crate::PeerStream), for as long as they
+    /// make progress. They get what that wait or an earlier leave has left of the 15 s, and at
+    /// least a second.
+    ///
     /// The ports are free when this returns. Calling it again has no effect, and once it has been
     /// polled, the node stops even if the future is dropped.
     ///
@@ -756,8 +760,8 @@ impl ChitchatHandle {
 
     /// Stops the node immediately, as a crash would, and waits until its ports are free.
     ///
-    /// Use this in tests. Writes that no peer has received yet are lost. It also cuts a
-    /// [`shutdown`](Self::shutdown) short.
+    /// Use this in tests. Writes that no peer has received yet are lost, also on streams. It cuts
+    /// a [`shutdown`](Self::shutdown) short.
     pub async fn abort(&self) {
         self.shared().request_stop(StopRequest::Abort);
         self.closed().await;

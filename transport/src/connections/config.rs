@@ -83,13 +83,13 @@ pub struct ConnectionConfig {
     pub max_handshakes_per_network: usize,
     /// Maximum number of the application's streams, incoming and outgoing together.
     ///
-    /// Default: 4,096. Limits: 1 to 1,048,576. Over TCP, at most a quarter of the files that the
-    /// process may open.
+    /// Default: 4,096. Limits: 1 to 1,048,576. Those over TCP take at most a quarter of the files
+    /// that the process may open.
     pub max_streams: usize,
     /// Maximum number of those streams with one peer.
     ///
-    /// Default: 256. Limits: 1 to 1,048,576. Over TCP, at most an eighth of the files that the
-    /// process may open.
+    /// Default: 256. Limits: 1 to 1,048,576. Those over TCP take at most an eighth of the files that
+    /// the process may open.
     pub max_streams_per_peer: usize,
 }
 

@@ -169,9 +169,6 @@ impl TransportSender for MemorySender {
     }
 
     async fn close(&self) {
-        if let Some(streams) = &self.streams {
-            streams.flush().await;
-        }
         self.close_now();
     }
 }

@@ -150,7 +150,8 @@ pub(crate) fn serve_echo(node: &ChitchatHandle) {
                 let mut text = String::new();
                 stream.read_to_string(&mut text).await?;
                 text.push_str(&stream.peer().node_id);
-                stream.write_all(text.as_bytes()).await
+                stream.write_all(text.as_bytes()).await?;
+                stream.shutdown().await
             });
         }
     });

@@ -17,7 +17,7 @@ use crate::secure::harness::{CLUSTER, config, credentials, identity, until};
 
 super::on_each_transport! {
     a_hundred_concurrent_callers_all_succeed
-    a_dropped_stream_delivers_all_that_was_written
+    a_dropped_stream_delivers_all_that_was_written_and_then_an_error
     a_shutdown_closes_streams_that_nobody_polls
     nodes_reach_each_other_wherever_they_share_a_family
 }
@@ -42,7 +42,7 @@ async fn a_hundred_concurrent_callers_all_succeed(kind: Kind) {
     assert!(stats.transport.connections_opened <= opened_for_gossip + 2);
 }
 
-async fn a_dropped_stream_delivers_all_that_was_written(kind: Kind) {
+async fn a_dropped_stream_delivers_all_that_was_written_and_then_an_error(kind: Kind) {
     let (alice, bob) = kind.pair().await;
     let (mut caller, mut callee) = open(&bob, &alice).await;
     // Closing a socket with this unread would send a reset.
@@ -53,7 +53,8 @@ async fn a_dropped_stream_delivers_all_that_was_written(kind: Kind) {
     tokio::spawn(async move { caller.write_all(&written).await });
 
     let mut received = Vec::new();
-    callee.read_to_end(&mut received).await.unwrap();
+    let error = callee.read_to_end(&mut received).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     assert!(received == bytes, "{} bytes have arrived", received.len());
 }
 
@@ -63,6 +64,7 @@ async fn a_shutdown_closes_streams_that_nobody_polls(kind: Kind) {
     let (mut of_finished, mut finished) = open(&bob, &alice).await;
     unfinished.write_all(b"a part").await.unwrap();
     finished.write_all(&[7; 200_000]).await.unwrap();
+    finished.shutdown().await.unwrap();
     drop(finished);
 
     let (mut part, mut all) = (Vec::new(), Vec::new());

@@ -46,14 +46,9 @@ impl<P: Protocol> Hub<P> {
         // Every caller takes these steps, because an earlier one may have been cancelled.
         let is_closing = *self.phase.borrow() == Phase::Closing;
         if is_closing {
-            // Messages and bytes that are not sent in time are lost.
+            // Messages that are not sent in time are lost.
             let is_flushed = || self.connections().is_flushed(FLUSH_TIMEOUT, &self.attempts);
-            let streams = async {
-                if let Some(streams) = self.streams.get() {
-                    streams.flush().await;
-                }
-            };
-            let _ = tokio::join!(timeout(FLUSH_TIMEOUT, poll_until(is_flushed)), streams);
+            let _ = timeout(FLUSH_TIMEOUT, poll_until(is_flushed)).await;
 
             self.close_connections();
             let closed = self.protocol.close(CloseCode::ShuttingDown);
