@@ -40,8 +40,24 @@ impl Io for DuplexStream {}
 /// For input that is prepared in advance.
 impl<R: AsyncRead + Send + Unpin + 'static> Io for tokio::io::Join<R, tokio::io::Sink> {}
 
+/// What gossip says about a node that is being called.
+#[derive(Debug, Clone)]
+#[allow(clippy::exhaustive_structs, reason = "made by the node")]
+pub struct Listing {
+    /// The addresses that it advertises.
+    pub addrs: Arc<[SocketAddr]>,
+    /// Whether it is neither marked dead nor has left.
+    pub is_alive: bool,
+}
+
+impl Listing {
+    pub(crate) fn destination(&self, node_id: &Arc<str>) -> Destination {
+        Destination::node(Arc::clone(node_id), self.addrs.iter().copied())
+    }
+}
+
 /// Opens a connection to a node, within a bounded time.
-pub type Dialler = Box<dyn Fn(Arc<str>, Destination) -> Dialling + Send + Sync>;
+pub type Dialler = Box<dyn Fn(Arc<str>, Listing) -> Dialling + Send + Sync>;
 /// The future of a [`Dialler`].
 pub type Dialling = Pin<Box<dyn Future<Output = Result<Connection, StreamError>> + Send>>;
 
