@@ -137,6 +137,7 @@ impl MemoryNetwork {
     }
 
     /// Reports `addr` as an unreachable host, not a closed port, until a transport is opened there.
+    /// Its streams are silent until then.
     #[doc(hidden)]
     pub fn fail_host_at(&self, addr: SocketAddr) {
         self.lock().down.insert(crate::canonical(addr));
