@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chitchat_transport::__internal::streams::READ_AHEAD;
+use chitchat_transport::__internal::streams::{Quota, READ_AHEAD, Slot};
 use quinn::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -16,6 +16,9 @@ pub(crate) const FIRST_WINDOW: u32 = 512 << 10;
 pub(crate) const LARGE_WINDOW: u32 = 8 << 20;
 /// How many streams of a node may have that window.
 const LARGE_PER_NODE: usize = 32;
+/// How many HTTP connections with each peer may have it, apart from those. A client keeps one to
+/// every node that it calls, and HTTP/2 reads them continuously, within its own limits.
+const LARGE_FOR_HTTP_PER_PEER: usize = 4;
 /// A stream is fast if this many bytes are read within [`FAST_ROUND_TRIPS`]. Reading ahead for an
 /// application that has not accepted the stream must not be enough.
 const FAST_BYTES: usize = 2 * READ_AHEAD;
@@ -27,26 +30,40 @@ const STEPS: u32 = 16;
 #[derive(Debug)]
 pub(crate) struct LargeWindows {
     of_node: Arc<Semaphore>,
+    for_http: Arc<Quota>,
 }
 
 impl Default for LargeWindows {
     fn default() -> Self {
-        Self { of_node: Arc::new(Semaphore::new(LARGE_PER_NODE)) }
+        Self {
+            of_node: Arc::new(Semaphore::new(LARGE_PER_NODE)),
+            for_http: Quota::new(usize::MAX, LARGE_FOR_HTTP_PER_PEER),
+        }
     }
 }
 
 impl LargeWindows {
-    fn take(&self) -> Option<Grant> {
-        Arc::clone(&self.of_node).try_acquire_owned().ok()
+    fn take(&self, http_peer: Option<&Arc<str>>) -> Option<Grant> {
+        if let Some(slot) = http_peer.and_then(|peer| self.for_http.reserve(peer)) {
+            return Some(Grant::ForHttp { _slot: slot });
+        }
+
+        let permit = Arc::clone(&self.of_node).try_acquire_owned().ok()?;
+        Some(Grant::OfNode { _permit: permit })
     }
 }
 
 /// The right to one large window.
-type Grant = OwnedSemaphorePermit;
+enum Grant {
+    OfNode { _permit: OwnedSemaphorePermit },
+    ForHttp { _slot: Slot },
+}
 
 pub(super) struct Window {
     connection: Connection,
     large_windows: Arc<LargeWindows>,
+    /// The peer, if this is an HTTP connection.
+    pub(super) http_peer: Option<Arc<str>>,
     size: Size,
     /// By how many bytes the window is lowered.
     withheld: u32,
@@ -78,7 +95,7 @@ impl Size {
 
 impl Window {
     pub(super) fn new(connection: Connection, large_windows: Arc<LargeWindows>) -> Self {
-        Self { connection, large_windows, size: Size::first(), withheld: 0 }
+        Self { connection, large_windows, http_peer: None, size: Size::first(), withheld: 0 }
     }
 
     /// Lowers the window by a `backlog` of bytes, which quinn counts as read.
@@ -102,7 +119,7 @@ impl Window {
         }
 
         let is_fast = since.elapsed() <= self.connection.rtt() * FAST_ROUND_TRIPS;
-        let grant = if is_fast { self.large_windows.take() } else { None };
+        let grant = if is_fast { self.large_windows.take(self.http_peer.as_ref()) } else { None };
         match grant {
             Some(grant) => {
                 self.size = Size::Large { _grant: grant };

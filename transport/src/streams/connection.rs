@@ -29,6 +29,9 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {
         None
     }
 
+    /// Notes that this is an HTTP connection with `peer`.
+    fn carry_http(&mut self, _peer: &Arc<str>) {}
+
     /// Returns a further limit, which applies only to this kind of connection.
     fn quota(&self) -> Option<&Arc<Quota>> {
         None
