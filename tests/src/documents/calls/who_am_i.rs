@@ -63,7 +63,7 @@ async fn name_caller(request: Request<Bytes>) -> Result<Response<Bytes>, Status>
     Ok(Response::new(caller.into()))
 }
 
-struct RawCodec;
+pub(super) struct RawCodec;
 
 impl Codec for RawCodec {
     type Encode = Bytes;

@@ -20,7 +20,7 @@ const ECHO: &str = "echo";
 /// How long the route `/slow` takes.
 pub(super) const SLOW: Duration = Duration::from_millis(100);
 
-/// Starts to listen, and returns a future that serves until the node stops.
+/// Starts to serve HTTP, and returns a future that serves the raw streams until the node stops.
 pub(super) fn serve(node: &ChitchatHandle) -> impl Future<Output = ()> + Send + use<> {
     let own_id = node.id().node_id;
     let hello =
@@ -31,20 +31,13 @@ pub(super) fn serve(node: &ChitchatHandle) -> impl Future<Output = ()> + Send + 
         .route("/echo", post(async |body: Bytes| body))
         .route("/slow", get(async || tokio::time::sleep(SLOW).await));
 
-    let listener = node.listen(API).unwrap();
-    let closed = listener.closed();
-    let server = axum::serve(listener, router.into_make_service_with_connect_info::<StreamPeer>());
+    node.serve(API, router).unwrap();
 
     let mut listener = node.listen(ECHO).unwrap();
     async move {
-        let echoes = async {
-            while let Ok(stream) = listener.accept().await {
-                tokio::spawn(echo(stream));
-            }
-        };
-        let (served, ()) =
-            tokio::join!(server.with_graceful_shutdown(closed).into_future(), echoes);
-        served.unwrap();
+        while let Ok(stream) = listener.accept().await {
+            tokio::spawn(echo(stream));
+        }
     }
 }
 
