@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::handshakes;
 use crate::settings::{SettingError, check_settings, setting_millis};
 use crate::streams::StreamLimits;
 
@@ -107,7 +108,7 @@ impl Default for ConnectionConfig {
             idle_timeout: Duration::from_mins(1),
             keep_alive: None,
             max_handshakes: 1_024,
-            max_handshakes_per_network: 32,
+            max_handshakes_per_network: handshakes::DEFAULT_PER_NETWORK,
             max_streams: StreamLimits::DEFAULT.total,
             max_streams_per_peer: StreamLimits::DEFAULT.per_peer,
         }
