@@ -37,8 +37,11 @@ pub enum StreamError {
         /// A description of the problem.
         reason: Arc<str>,
     },
-    /// The node does not listen for this service.
-    #[error("{node_id:?} has no service {service:?}; check the name, and call `listen` there")]
+    /// The node does not listen for this service at the moment.
+    #[error(
+        "{node_id:?} is not serving {service:?}; try again or call another node if it is starting \
+         or draining, and otherwise make sure that it listens under that name"
+    )]
     NoSuchService {
         /// The node that was called.
         node_id: Arc<str>,
