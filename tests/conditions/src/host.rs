@@ -102,7 +102,16 @@ impl Host {
     ///
     /// If the port is taken.
     pub async fn open_on_port(&self, node_id: &str, port: u16) -> (ConnectionSender, Inbox) {
-        let options = OpenOptions::new(CLUSTER, node_id, vec![SocketAddr::new(self.ip, port)]);
+        self.open_with(OpenOptions::new(CLUSTER, node_id, vec![SocketAddr::new(self.ip, port)]))
+            .await
+    }
+
+    /// Like [`Host::open`], with these options.
+    ///
+    /// # Panics
+    ///
+    /// If their address is taken, or is not one of this host.
+    pub async fn open_with(&self, options: OpenOptions) -> (ConnectionSender, Inbox) {
         self.transport(QuicConfig::default()).open(options).await.expect("the transport opens")
     }
 

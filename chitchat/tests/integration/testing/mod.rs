@@ -14,4 +14,5 @@ mod rough_starts;
 mod seeds;
 mod states;
 mod stopping;
+mod stopping_streams;
 mod tasks;

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use chitchat::auto::AutoTransport;
 use chitchat::quic::QuicTransport;
@@ -94,6 +95,16 @@ pub(super) async fn meet(one: &ChitchatHandle, other: &ChitchatHandle) {
         })
     };
     until("both know each other", || knows(one, other) && knows(other, one)).await;
+}
+
+/// Returns an uplink that gives a round trip of 50 ms.
+pub(super) fn link() -> LinkProfile {
+    LinkProfile { delay: Duration::from_millis(25), ..LinkProfile::default() }
+}
+
+/// Returns the same uplink with 50 KB/s, and a short queue.
+pub(super) fn slow_link() -> LinkProfile {
+    LinkProfile { rate: Some(400_000), buffer: 10_000, ..link() }
 }
 
 /// "alice" and "bob" with QUIC, on an in-memory network.

@@ -1,11 +1,14 @@
 //! The applications' byte streams, over real TLS and QUIC, in virtual time.
 
+mod buffers;
 mod crowds;
+mod delivery;
 mod endings;
 pub(crate) mod harness;
 mod lifecycle;
 mod links;
 mod trust;
+mod windows;
 
 /// Defines a test for each check and each transport that has streams.
 macro_rules! on_each_transport {
