@@ -82,6 +82,16 @@ impl<A> Cluster<A> {
         self.history.done(format!("messages from {from:?} to {to:?} are blocked"));
     }
 
+    /// Lets the [dials of streams](crate::ChitchatHandle::connect) from nodes in `from` to nodes in
+    /// `to` time out, as if the latter were behind NAT.
+    ///
+    /// Gossip, open streams and dials in the opposite direction are unaffected.
+    #[track_caller]
+    pub fn block_dials(&mut self, from: &[usize], to: &[usize]) {
+        self.network.block_dials(&self.addrs(from), &self.addrs(to));
+        self.history.done(format!("dials from {from:?} to {to:?} are blocked"));
+    }
+
     /// Removes all partitions and blocks, without changing the network conditions.
     pub fn heal(&mut self) {
         self.network.heal();

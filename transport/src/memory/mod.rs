@@ -110,6 +110,15 @@ impl MemoryNetwork {
         }
     }
 
+    /// Lets the dials of streams from `from` to `to` time out, until [`heal`](Self::heal).
+    #[doc(hidden)]
+    pub fn block_dials(&self, from: &[SocketAddr], to: &[SocketAddr]) {
+        let mut state = self.lock();
+        for from in from {
+            state.blocked_dials.extend(to.iter().map(|to| (*from, *to)));
+        }
+    }
+
     /// Undoes [`block`](Self::block) for these pairs.
     pub fn unblock(&self, from: &[SocketAddr], to: &[SocketAddr]) {
         let mut state = self.lock();
@@ -159,6 +168,7 @@ impl MemoryNetwork {
     pub fn heal(&self) {
         let mut state = self.lock();
         state.blocked.clear();
+        state.blocked_dials.clear();
         state.revive_pipes();
     }
 
