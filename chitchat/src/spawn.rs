@@ -13,6 +13,7 @@ use tracing::Instrument as _;
 
 use crate::driver::{Driver, issue_credential, run_broadcasts};
 use crate::handle::ChitchatHandle;
+use crate::handle::environment::Spawner;
 use crate::shared::Shared;
 use crate::system::clock::{Clock, WallClock, is_virtual_time};
 use crate::system::link::{Receiver, Sender};
@@ -53,7 +54,10 @@ pub async fn spawn<T: Transport>(
     config: ChitchatConfig,
     transport: T,
 ) -> Result<ChitchatHandle, SpawnError> {
-    let (handle, task) = prepare(config, transport).await?;
+    let runtime = tokio::runtime::Handle::try_current().map_err(|_| SpawnError::NoRuntime)?;
+    let spawner = Box::new(move |task| drop(runtime.spawn(task)));
+
+    let (handle, task) = prepare(config, transport, spawner).await?;
     tokio::spawn(watchdog::watch(task, handle.gossip_interval()));
     vacate_lifo_slot();
     Ok(handle)
@@ -63,11 +67,8 @@ pub async fn spawn<T: Transport>(
 pub(crate) async fn prepare<T: Transport>(
     config: ChitchatConfig,
     transport: T,
+    spawner: Spawner,
 ) -> Result<(ChitchatHandle, Task), SpawnError> {
-    if tokio::runtime::Handle::try_current().is_err() {
-        return Err(SpawnError::NoRuntime);
-    }
-
     let ChitchatConfig { protocol, listen, .. } = &config;
     // Use the level `error`, so that no log filter disables the span.
     let span = tracing::error_span!("chitchat", node_id = %protocol.node_id);
@@ -79,7 +80,7 @@ pub(crate) async fn prepare<T: Transport>(
     crate::system::host::wait_until_usable(&options.listen).instrument(span.clone()).await;
     let offer = options.streams.clone();
     let (sender, receiver) = transport.open(options).instrument(span.clone()).await?;
-    create(config, Arc::new(sender), Box::new(receiver), offer.take(), span).await
+    create(config, Arc::new(sender), Box::new(receiver), offer.take(), spawner, span).await
 }
 
 /// Creates a node on an open transport, which is closed if this fails.
@@ -90,6 +91,7 @@ fn create(
     sender: Arc<dyn Sender>,
     receiver: Box<dyn Receiver>,
     streams: Option<Arc<Streams>>,
+    spawner: Spawner,
     span: tracing::Span,
 ) -> BoxFuture<'static, Result<(ChitchatHandle, Task), SpawnError>> {
     Box::pin(async move {
@@ -168,7 +170,7 @@ fn create(
         // Created here, because the task may be dropped before it starts.
         let close_on_drop = CloseOnDrop(Arc::clone(&shared));
         let task: Task = Box::pin(supervise(close_on_drop, driver).instrument(span));
-        Ok((ChitchatHandle::new(shared), task))
+        Ok((ChitchatHandle::new(shared, spawner), task))
     })
 }
 

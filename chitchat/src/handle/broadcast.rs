@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::handle::ChitchatHandle;
 use crate::handle::readers::broadcasts::BroadcastStream;
 use crate::shared::broadcast::{Broadcasts, lock, record};
-use crate::types::broadcast::Broadcast;
+use crate::types::broadcast::{Broadcast, BroadcastQuota};
 use crate::types::broadcast_error::BroadcastError;
 use crate::types::error::Error;
 
@@ -75,6 +75,15 @@ impl ChitchatHandle {
             inbox.stamps.advance_to(stamp);
             Ok(id)
         })?
+    }
+
+    /// Returns the limit on this node's unexpired [broadcasts](Self::broadcast), and its use.
+    ///
+    /// This is cheap enough to call before each broadcast, for example to leave room for others.
+    #[must_use]
+    pub fn broadcast_quota(&self) -> BroadcastQuota {
+        let shared = self.shared();
+        lock(&shared.broadcasts.outbox).quota(shared.clock.now())
     }
 
     /// Subscribes to the [broadcasts](Self::broadcast) of all nodes on a topic.

@@ -6,6 +6,7 @@
 mod broadcast;
 pub(crate) mod deferred;
 pub(crate) mod discovery;
+pub(crate) mod environment;
 pub(crate) mod own_keys;
 pub(crate) mod readers;
 pub(crate) mod seeds;
@@ -24,6 +25,7 @@ use chitchat_protocol::{
 };
 
 use crate::handle::deferred::Flush;
+use crate::handle::environment::Spawner;
 use crate::handle::readers::live_values_watcher::{LiveValuesWatcher, Selection};
 use crate::handle::readers::stream::{EventStream, NoticeStream};
 use crate::handle::readers::subscribe::PrefixSubscription;
@@ -56,6 +58,7 @@ struct Inner {
     /// Applies the writes that `chitchat-compat` has buffered. Each write calls it first, to keep
     /// writes to the same key in order. It is unset in all other applications.
     deferred: OnceLock<Flush>,
+    spawner: Spawner,
 }
 
 impl Drop for Inner {
@@ -112,8 +115,8 @@ pub struct JoinReport {
 }
 
 impl ChitchatHandle {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { inner: Arc::new(Inner { shared, deferred: OnceLock::new() }) }
+    pub(crate) fn new(shared: Arc<Shared>, spawner: Spawner) -> Self {
+        Self { inner: Arc::new(Inner { shared, deferred: OnceLock::new(), spawner }) }
     }
 
     pub(crate) fn deferred(&self) -> &OnceLock<Flush> {

@@ -452,7 +452,7 @@ mod tests {
         let gone: Weak<MemorySender> = Weak::new();
         let shared =
             Arc::new(Shared::new(node, clock, WallClock::Host, 16, Vec::new(), gone, span));
-        let handle = ChitchatHandle::new(Arc::clone(&shared));
+        let handle = ChitchatHandle::new(Arc::clone(&shared), Box::new(drop));
         (shared, handle)
     }
 

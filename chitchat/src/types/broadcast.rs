@@ -54,3 +54,20 @@ impl Broadcast {
     /// The maximum time to live.
     pub const MAX_TTL: Duration = Duration::from_hours(1);
 }
+
+/// The limit on a node's unexpired broadcasts, and how much of it is in use.
+///
+/// Returned by [`broadcast_quota`](crate::ChitchatHandle::broadcast_quota). Sizes include topics and
+/// headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BroadcastQuota {
+    /// The maximum number of unexpired broadcasts.
+    pub max_count: usize,
+    /// Their maximum total size, in bytes.
+    pub max_bytes: usize,
+    /// The number of unexpired broadcasts.
+    pub used_count: usize,
+    /// Their total size, in bytes.
+    pub used_bytes: usize,
+}

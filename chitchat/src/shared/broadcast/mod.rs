@@ -38,7 +38,7 @@ use record::{Record, SENT_PREFIX};
 use slots::{Size, Slots};
 
 use crate::system::clock::{Clock, WallClock};
-use crate::types::broadcast::Broadcast;
+use crate::types::broadcast::{Broadcast, BroadcastQuota};
 use crate::types::broadcast_error::BroadcastError;
 use crate::types::error::Error;
 use crate::types::stats::{BroadcastStats, Tally};
@@ -109,6 +109,13 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
+    pub(crate) fn quota(&mut self, now: Timestamp) -> BroadcastQuota {
+        self.slots.release_expired(now);
+        let Size { count: used_count, bytes: used_bytes } = self.slots.used();
+        let Size { count: max_count, bytes: max_bytes } = self.quota;
+        BroadcastQuota { max_count, max_bytes, used_count, used_bytes }
+    }
+
     /// Writes a broadcast into a free key, and returns its id.
     pub(crate) fn send(
         &mut self,

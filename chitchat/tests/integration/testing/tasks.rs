@@ -171,3 +171,37 @@ fn an_invariant_is_looked_at_while_time_passes() {
     let message = failure.expect("it is found").message;
     assert!(message.contains("there are few ticks: there are 200\nseed 0, "), "{message}");
 }
+
+#[test]
+fn a_task_that_the_handle_spawns_belongs_to_the_process_too() {
+    for_each_seed(1, async |seed| {
+        let mut cluster = ClusterBuilder::new(seed, 1).start().await;
+        let ticks = Arc::new(Ticks::default());
+        let guard = OnDrop(Arc::clone(&ticks));
+        cluster.pause(0);
+        cluster.node(0).spawn_task(async move {
+            guard.0.ticks.fetch_add(1, Ordering::Relaxed);
+            std::future::pending::<()>().await;
+        });
+        cluster.run_for(Duration::from_secs(1)).await;
+        assert_eq!(ticks.count(), 0);
+
+        cluster.resume(0);
+        cluster.until("the task has run", |_| ticks.count() == 1).await;
+        cluster.crash(0);
+        assert_eq!(ticks.dropped.load(Ordering::Relaxed), 1);
+    });
+}
+
+#[test]
+fn the_wall_clock_of_a_handle_follows_virtual_time_and_has_its_skew() {
+    for_each_seed(1, async |seed| {
+        let builder = ClusterBuilder::new(seed, 2).clock_skew_ms(|node| node as i64 * 5_000);
+        let mut cluster = builder.start().await;
+        let before = cluster.node(0).wall_clock_ms();
+
+        cluster.run_for(Duration::from_secs(2)).await;
+        assert!(cluster.node(0).wall_clock_ms().abs_diff(before + 2_000) <= 2);
+        assert!(cluster.node(1).wall_clock_ms().abs_diff(before + 7_000) <= 2);
+    });
+}
