@@ -79,6 +79,19 @@ fn silent_callers_hold_up_a_drain_for_at_most_2_s_and_do_not_fail_it() {
 }
 
 #[test]
+fn a_request_that_a_partition_delays_beyond_the_drain_is_known_not_to_have_run() {
+    with_pair(async |mut pair| {
+        pair.cluster.isolate(1);
+        let call = tokio::spawn(pair.client.request(upload("/park", "")));
+        assert!(drain(&mut pair, SECOND * 10).await.0);
+        pair.cluster.heal();
+
+        assert!(!call.await.unwrap().unwrap_err().may_have_run());
+        assert!(pair.parked.lock().unwrap().is_empty());
+    });
+}
+
+#[test]
 fn a_drain_waits_for_a_request_over_http1() {
     with_cold_pair(async |mut pair| {
         let http1 = legacy::Client::builder(TokioExecutor::new());

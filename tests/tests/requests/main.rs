@@ -7,7 +7,9 @@ mod isolation;
 mod limits;
 mod messages;
 mod paths;
+mod quic;
 mod random;
+mod raw;
 mod retry;
 mod service;
 #[path = "../../src/documents/calls/who_am_i.rs"]

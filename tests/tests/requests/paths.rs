@@ -1,25 +1,45 @@
 //! What happens to requests when the path to their server breaks.
 
-use chitchat::transport::memory::Conditions;
+use axum::Router;
+use axum::extract::ConnectInfo;
+use axum::routing::get;
+use chitchat::transport::memory::{Conditions, MemoryNetwork};
+use chitchat::{ChitchatConfig, StreamPeer};
 use tokio::time::{sleep, timeout};
 
 use crate::service::*;
 
-#[test]
-fn a_call_to_a_killed_process_fails_within_3_s_and_later_ones_are_not_sent() {
-    with_pair(async |mut pair| {
-        let in_flight = tokio::spawn(pair.client.request(request("/sleep/20000")));
-        sleep(SECOND).await;
-        // As over QUIC, nothing resets the stream.
-        pair.cluster.crash(1);
-        pair.cluster.restart(1).await;
-        pair.cluster.crash_process(1);
+#[tokio::test(start_paused = true)]
+async fn new_calls_use_the_other_family_within_5_s_after_one_breaks() {
+    let network = MemoryNetwork::new(1);
+    let spawn = async |id, host: u8| {
+        let listen = [format!("[fd00::{host}]:7280"), format!("10.0.0.{host}:7280")];
+        let config = ChitchatConfig::builder("c", id).listen(listen).seeds(["10.0.0.1:7280"]);
+        let config = config.tokio_clock().random_seed(host.into()).build().unwrap();
+        chitchat::spawn(config, network.transport().with_connections()).await.unwrap()
+    };
+    let (caller, callee) = (spawn("node-0", 1).await, spawn(SERVER, 2).await);
+    let whence = async |ConnectInfo(caller): ConnectInfo<StreamPeer>| caller.addr.to_string();
+    callee.serve(API, Router::new().route("/", get(whence))).unwrap();
+    sleep(SECOND * 5).await;
 
-        let (reply, took) = timed(in_flight).await;
-        assert!(reply.unwrap().unwrap_err().may_have_run());
-        assert!(took <= SECOND * 3, "{took:?}");
-        assert!(!pair.client.request(request("/hello")).await.unwrap_err().may_have_run());
-    });
+    let client = caller.http_client(API);
+    let call = async || text(client.request(request("/")).await.unwrap().into_body()).await;
+    let first = call().await;
+    network.partition(&[first.parse().unwrap()], callee.local_addrs());
+    sleep(SECOND / 10).await;
+
+    // Each call gives up between two of the client's checks, which must still count it.
+    let second = async {
+        for _ in 0..9 {
+            sleep(SECOND * 49 / 100).await;
+            if let Ok(addr) = timeout(SECOND / 100, call()).await {
+                return addr;
+            }
+        }
+        panic!("no call has succeeded");
+    };
+    assert_ne!(first, second.await);
 }
 
 #[test]
@@ -51,22 +71,6 @@ fn an_idle_connection_to_a_dead_member_gets_no_request() {
         let (reply, took) = timed(pair.client.request(request("/hello"))).await;
         assert!(!reply.unwrap_err().may_have_run());
         assert!(took <= SECOND * 4, "{took:?}");
-    });
-}
-
-#[test]
-fn even_a_briefly_open_request_reveals_a_silent_connection() {
-    with_pair(async |mut pair| {
-        // Streams stop if either direction does, but heartbeats still arrive.
-        pair.cluster.block(&[0], &[1]);
-        timeout(ROUND_TRIP / 5, pair.client.request(request("/hello"))).await.unwrap_err();
-        sleep(SECOND * 3).await;
-
-        let waiting = tokio::spawn(timeout(SECOND, pair.client.request(upload("/park", ""))));
-        waiting.await.unwrap().unwrap_err();
-        pair.cluster.heal();
-        sleep(SECOND * 5).await;
-        assert!(pair.parked.lock().unwrap().is_empty(), "the request has never been sent");
     });
 }
 

@@ -11,8 +11,8 @@ use axum::{BoxError, Router};
 use chitchat::http::{self, Client, Server};
 use chitchat::testing::{Cluster, ClusterBuilder, for_each_seed};
 use chitchat::transport::memory::Conditions;
-use futures_util::{StreamExt as _, stream};
-use tokio::task::JoinHandle;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::task::{JoinHandle, coop};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) const API: &str = "api";
@@ -116,6 +116,16 @@ pub(crate) async fn read(body: Body) -> Result<usize, BoxError> {
         len += chunk?.len();
     }
     Ok(len)
+}
+
+/// Returns how many bytes the bodies have without waiting for more.
+pub(crate) fn buffered(bodies: impl IntoIterator<Item = Body>) -> usize {
+    let buffered = |body: Body| {
+        let mut data = body.into_data_stream();
+        let next = || coop::unconstrained(data.next()).now_or_never()??.ok();
+        std::iter::from_fn(next).map(|chunk| chunk.len()).sum::<usize>()
+    };
+    bodies.into_iter().map(buffered).sum()
 }
 
 pub(crate) async fn text(body: Body) -> String {

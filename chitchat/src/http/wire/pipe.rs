@@ -151,3 +151,23 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Pipe<S> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, join, repeat, sink};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn endless_input_waits_for_each_audit() {
+        let (mut pipe, valve) = Pipe::new(join(repeat(0), sink()));
+        let mut buf = vec![0; MAX_UNAUDITED];
+
+        for _ in 0..2 {
+            pipe.read_exact(&mut buf).await.unwrap();
+            assert!(pipe.read(&mut buf).now_or_never().is_none());
+            assert!(valve.reopen_after(usize::MAX));
+        }
+    }
+}
