@@ -14,6 +14,8 @@ mod server;
 mod sharded_store;
 #[cfg(feature = "tunnel")]
 mod stream_transport;
+#[cfg(feature = "quic")]
+mod tenant_limits;
 #[cfg(feature = "testing")]
 mod tested_application;
 #[cfg(all(feature = "testing", feature = "tunnel"))]

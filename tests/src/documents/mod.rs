@@ -28,6 +28,9 @@ mod examples {
     #[doc = include_str!("../../../docs/custom-transports.md")]
     struct CustomTransports;
 
+    #[doc = include_str!("../../../docs/map.md")]
+    struct Map;
+
     #[doc = include_str!("../../../compat/migrating.md")]
     struct Migrating;
 
