@@ -85,3 +85,34 @@ proptest! {
         chitchat_fuzz::node_hostile(&[vec![setting], bytes].concat());
     }
 }
+
+/// Returns a kept input of a target in which a few bytes are replaced. Random bytes would not get
+/// past the first field.
+fn mutated(target: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
+    let kept = chitchat_fuzz::replay::inputs(&format!("corpus/{target}"));
+    let kept: Vec<Vec<u8>> = kept.into_iter().map(|(_, data)| data).collect();
+    let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4);
+
+    (prop::sample::select(kept), changes).prop_map(|(mut data, changes)| {
+        for (at, byte) in changes {
+            *at.get_mut(&mut data) = byte;
+        }
+        data
+    })
+}
+
+proptest! {
+    #![proptest_config(config(quick_or_full(128, 4_096)))]
+
+    #[test]
+    fn no_damage_harms_the_maps_parsers(
+        text in mutated("map_text"),
+        file in mutated("map_file"),
+        exchange in mutated("map_exchange"),
+    ) {
+        let _lock = lock_heap();
+        chitchat_fuzz::map_text(&text);
+        chitchat_fuzz::map_file(&file);
+        chitchat_fuzz::map_exchange(&exchange);
+    }
+}

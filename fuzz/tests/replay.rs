@@ -183,3 +183,35 @@ fn kept_inputs_of_stream_input_detect_a_wrong_end_and_a_lost_byte() {
         assert!(failures.iter().any(|it| it.complaint.contains("differs from its specification")));
     }
 }
+
+#[test]
+fn kept_inputs_of_the_maps_parsers_do_no_harm() {
+    replay("map_exchange", chitchat_fuzz::map_exchange);
+    replay("map_file", chitchat_fuzz::map_file);
+    replay("map_text", chitchat_fuzz::map_text);
+}
+
+#[test]
+fn kept_inputs_find_a_record_with_a_leading_zero() {
+    let lenient = |text: &str| chitchat_map::__fuzzing::record(text.trim_start_matches('0'));
+    found("map_text", |data| chitchat_fuzz::map_text_with(data, lenient));
+}
+
+#[test]
+fn kept_inputs_find_a_file_whose_checksum_is_ignored() {
+    let lenient = |file: &[u8]| {
+        let content = &file[..file.len() - 8];
+        let checksum = chitchat_map::__fuzzing::hash(content).to_be_bytes();
+        chitchat_map::__fuzzing::file(&[content, &checksum].concat())
+    };
+    let found = found("map_file", |data| chitchat_fuzz::map_file_with(data, lenient));
+    assert!(found[0].complaint.contains("a damaged file loads"), "{}", found[0].complaint);
+}
+
+#[test]
+fn kept_inputs_find_an_exchange_that_alters_a_received_record() {
+    let alter = |records: &mut Vec<String>| {
+        records.iter_mut().filter(|it| it.contains("globex")).for_each(|it| it.push('!'));
+    };
+    found("map_exchange", |data| chitchat_fuzz::map_exchange_with(data, alter));
+}
