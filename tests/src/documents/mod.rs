@@ -1,6 +1,8 @@
 //! Checks the documents of the repository, and compiles their examples.
 
 #[cfg(test)]
+mod binary_values;
+#[cfg(test)]
 mod calls;
 #[cfg(test)]
 mod guide;
