@@ -7,10 +7,7 @@ use chitchat::testing::ClusterBuilder;
 #[tokio::test(start_paused = true)]
 async fn the_guides_sample_carries_every_byte_to_another_node() {
     let code = include_str!("sample.rs").replace("pub(crate) ", "");
-    assert!(
-        include_str!("../../../../docs/guide.md").contains(&code),
-        "the guide lacks:\n{code}"
-    );
+    assert!(include_str!("../../../../docs/guide.md").contains(&code), "the guide lacks:\n{code}");
 
     let mut cluster = ClusterBuilder::new(1, 2).start().await;
     let filter: Vec<u8> = (0..=255).collect();
