@@ -13,6 +13,7 @@ mod delay_line;
 mod heap;
 mod index;
 mod machine;
+mod map;
 mod readers;
 mod report;
 mod states;
@@ -63,6 +64,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Readers(args) => {
             print_each(readers::measure(&args)?.into_iter().map(Ok), args.json)
         }
+        Command::Map(args) => print_each(map::measure(&args)?.into_iter().map(Ok), args.json),
         Command::Index(args) => print_each([index::measure(&args)], args.json),
         Command::Streams(args) => streams::run(args.scale, &args.only, async || Ok(Vec::new())),
         Command::Turnover(args) => print_each([states::turnover::turnover(&args)], args.json),

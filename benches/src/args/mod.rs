@@ -7,6 +7,7 @@ mod readers;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::map::SharedMap;
 use crate::subject::{MAX_DATAGRAM, MAX_VALUE_IN_DATAGRAM, TransportKind};
 pub(crate) use alone::{States, Steps, Streams, Turnover};
 pub(crate) use broadcasts::Broadcasts;
@@ -46,6 +47,8 @@ pub(crate) enum Command {
     Readers(Readers),
     /// A node indexes the keys of all others: the CPU time of the guide's index and of `subscribe`.
     Index(Index),
+    /// The shared map: a write compared with a node's own key, and the costs of a full map.
+    Map(SharedMap),
     /// Streams between two nodes: opening, calls and bulk, compared with plain mutual TLS.
     Streams(Streams),
 }
