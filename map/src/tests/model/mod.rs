@@ -1,6 +1,7 @@
 //! The model check: random clusters under random faults, with an oracle that watches every read.
 //!
-//! `CHITCHAT_TEST_SEED=n` replays one seed. With `--nocapture`, it prints how often each fault occurred.
+//! `CHITCHAT_TEST_SEED=n` replays one run of each test. With `--nocapture`, they print how often each
+//! fault occurred.
 
 mod faults;
 mod oracle;
@@ -34,12 +35,12 @@ async fn check(world: &mut World) -> Outcome {
     world.settle().await
 }
 
-#[test]
+/// Runs half of the seeds, so that two cores can share the full run.
 #[allow(clippy::print_stdout, reason = "it says what the seeds have covered")]
-fn no_read_goes_back_and_all_agree_under_random_faults() {
+fn check_half(half: u64) {
     let totals = RefCell::new(BTreeMap::<_, u64>::new());
-    for_each_seed(quick_or_full(6, 1_000), async |seed| {
-        let mut world = World::new(seed).await;
+    for_each_seed(quick_or_full(6, 1_000) / 2, async |seed| {
+        let mut world = World::new(2 * seed + half).await;
         if let Err(problem) = check(&mut world).await {
             panic!("{problem}\n{}", world.cluster.report());
         }
@@ -50,4 +51,14 @@ fn no_read_goes_back_and_all_agree_under_random_faults() {
         }
     });
     println!("{:#?}", totals.borrow());
+}
+
+#[test]
+fn no_read_goes_back_and_all_agree_under_the_faults_of_even_seeds() {
+    check_half(0);
+}
+
+#[test]
+fn no_read_goes_back_and_all_agree_under_the_faults_of_odd_seeds() {
+    check_half(1);
 }
