@@ -9,6 +9,7 @@
 //! [page-detection]: crate::FailureDetectorConfig
 //! [page-existing-project]: crate#further-reading
 //! [page-guarantees]: crate#further-reading
+//! [page-map]: crate#further-reading
 //! [page-metrics]: crate#features
 //! [page-testing]: crate#features
 //! [page-transports]: crate#features
