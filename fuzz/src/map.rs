@@ -15,9 +15,9 @@ pub fn map_text(data: &[u8]) {
 }
 
 /// Like [`map_text`], with another parser for records.
-pub fn map_text_with(data: &[u8], reencode: impl Fn(&str) -> Option<String>) {
+pub fn map_text_with(data: &[u8], round_trip: impl Fn(&str) -> Option<String>) {
     let Ok(text) = str::from_utf8(data) else { return };
-    if let Some(encoded) = reencode(text) {
+    if let Some(encoded) = round_trip(text) {
         assert_eq!(encoded, text, "a record has two encodings");
     }
     if let Some(encoded) = map::notice(text) {
@@ -33,13 +33,13 @@ pub fn map_file(data: &[u8]) {
 }
 
 /// Like [`map_file`], with another parser.
-pub fn map_file_with(data: &[u8], reencode: impl Fn(&[u8]) -> Option<Vec<u8>>) {
+pub fn map_file_with(data: &[u8], round_trip: impl Fn(&[u8]) -> Option<Vec<u8>>) {
     let mut file = [data, &map::hash(data).to_be_bytes()].concat();
-    let Some(saved) = within_memory_bound(data, || reencode(&file)) else { return };
-    assert_eq!(reencode(&saved), Some(saved));
+    let Some(saved) = within_memory_bound(data, || round_trip(&file)) else { return };
+    assert_eq!(round_trip(&saved), Some(saved));
 
     file[data.len() - 1] ^= 1;
-    assert_eq!(reencode(&file), None, "a damaged file loads");
+    assert_eq!(round_trip(&file), None, "a damaged file loads");
 }
 
 /// Runs both sides of an exchange with a peer that sends any bytes. The table must keep its key, and
