@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
+use axum::routing::post;
 use chitchat::http::{self, Client};
 use futures_util::{StreamExt as _, stream};
 use tokio::time::sleep;
@@ -114,5 +115,32 @@ fn a_failure_is_unavailable_and_says_whether_the_call_may_have_run() {
 fn a_call_that_meets_its_deadline_succeeds() {
     with_cold_pair(async |pair| {
         call_slow(&serve(&pair), SECOND * 61).await.unwrap();
+    });
+}
+
+#[test]
+fn a_handler_that_passes_on_the_status_of_an_unsent_call_has_still_run() {
+    with_cold_pair(async |pair| {
+        let missing = pair.cluster.node(0).http_client("missing");
+        let unsent = call_slow(&missing, SECOND).await.unwrap_err();
+        assert_eq!(may_have_run(&unsent), "false");
+
+        let in_headers = unsent.clone();
+        let in_trailers = move |_: Request<Streaming<Bytes>>| {
+            let messages = stream::iter([Ok(Bytes::from("first")), Err(unsent.clone())]);
+            async { Ok(Response::new(messages)) }
+        };
+        let echo = async move |request: axum::extract::Request| {
+            tonic::server::Grpc::new(RawCodec).streaming(service_fn(in_trailers), request).await
+        };
+        let methods = Router::new()
+            .route("/Slow", post(async move || in_headers.into_http::<Body>()))
+            .route("/Echo", post(echo));
+        tokio::spawn(axum::serve(pair.cluster.node(1).listen("x").unwrap(), methods).into_future());
+
+        let client = pair.cluster.node(0).http_client("x");
+        assert_eq!(may_have_run(&call_slow(&client, SECOND).await.unwrap_err()), "true");
+        let end = call_echo(&client, SECOND).await.message().await;
+        assert_eq!(may_have_run(&end.unwrap_err()), "true");
     });
 }
