@@ -64,14 +64,16 @@ fn requests_that_time_out_during_an_outage_fail_no_other() {
 
 #[test]
 fn a_slow_reader_of_tiny_events_gets_them_all() {
-    // As separate frames, they would exceed the limit at which h2 closes a connection.
-    const EVENTS: usize = 150_000;
+    const EVENTS: usize = 20_000;
     with_pair(async |pair| {
         let events = pair.client.request(request(&format!("/chunks/{EVENTS}/3"))).await.unwrap();
         sleep(SECOND * 10).await;
 
         pair.expect_prompt_calls().await;
-        assert_eq!(read(events.into_body()).await.unwrap(), EVENTS * 3);
+        let mut data = events.into_body().into_data_stream();
+        let first = data.next().await.unwrap().unwrap().len();
+        assert!(first > 1_000, "waiting events are joined, because each would cost 250 bytes");
+        assert_eq!(first + read(Body::from_stream(data)).await.unwrap(), EVENTS * 3);
         assert_eq!(pair.streams_opened(), 1);
     });
 }
