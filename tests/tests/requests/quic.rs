@@ -1,11 +1,12 @@
 //! Calls that depend on how QUIC behaves, on an in-memory network.
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use chitchat::http::{Client, Server};
 use chitchat::{ChitchatHandle, ClusterStateSnapshot};
 use chitchat_conditions::{Host, LinkProfile, Network};
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::service::*;
@@ -90,4 +91,18 @@ async fn small_calls_overtake_large_bodies_on_a_slow_link() {
     for call in large {
         call.await.unwrap().unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_calls_overtake_bodies_that_are_one_large_chunk_each() {
+    let it = start(LinkProfile { rate: Some(8_000_000), buffer: 50_000, ..LinkProfile::default() })
+        .await;
+    let chunk = Bytes::from(vec![0; 8 * MIB]);
+    let send = |_| it.client.request(upload("/count", chunk.clone()));
+    let _uploads: JoinSet<_> = (0..8).map(send).collect();
+    sleep(SECOND * 4).await;
+
+    let (reply, took) = timed(fetch(&it.client, upload("/count", "small"))).await;
+    reply.unwrap();
+    assert!(took < SECOND * 3, "{took:?}");
 }

@@ -11,6 +11,8 @@ use axum::http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING, UPGR
 use bytes::Bytes;
 use h2::{Reason, SendStream};
 
+use super::MAX_FRAME;
+
 /// The maximum size of the headers, or the trailers, of one message. It is hyper's default.
 pub(in crate::http) const MAX_HEADERS: usize = 16 << 10;
 /// What HTTP/2 counts for each field, besides its name and value (RFC 9113, section 6.5.2).
@@ -44,7 +46,8 @@ pub(in crate::http) async fn send_body(
     mut body: Body,
     stream: &mut SendStream<Bytes>,
 ) -> Result<(), BoxError> {
-    let sent = poll_fn(|cx| poll_send(cx, &mut body, stream)).await;
+    let mut chunk = Bytes::new();
+    let sent = poll_fn(|cx| poll_send(cx, &mut body, &mut chunk, stream)).await;
     sent.inspect_err(|_| stream.send_reset(Reason::INTERNAL_ERROR))
 }
 
@@ -52,22 +55,27 @@ pub(in crate::http) async fn send_body(
 fn poll_send(
     cx: &mut Context<'_>,
     body: &mut Body,
+    chunk: &mut Bytes,
     stream: &mut SendStream<Bytes>,
 ) -> Poll<Result<(), BoxError>> {
     while stream.poll_reset(cx).is_pending() && ready!(poll_room(cx, stream)) {
+        // A whole chunk could reserve megabytes of the connection's window, ahead of small requests.
+        if !chunk.is_empty() {
+            let data = chunk.split_to(chunk.len().min(MAX_FRAME as usize));
+            let is_last = chunk.is_empty() && body.is_end_stream();
+            _ = stream.send_data(data, is_last);
+            if is_last {
+                break;
+            }
+            continue;
+        }
+
         let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)).transpose()? else {
             _ = stream.send_data(Bytes::new(), true);
             break;
         };
-
         match frame.into_data().map_err(|frame| frame.into_trailers()) {
-            Ok(data) if body.is_end_stream() => {
-                _ = stream.send_data(data, true);
-                break;
-            }
-            // h2 closes a connection with many empty frames.
-            Ok(data) if data.is_empty() => {}
-            Ok(data) => _ = stream.send_data(data, false),
+            Ok(data) => *chunk = data,
             Err(Ok(trailers)) if header_size(&trailers) > MAX_HEADERS => {
                 return Poll::Ready(Err("its trailers are larger than 16 KiB".into()));
             }
