@@ -185,3 +185,21 @@ fn oversized_headers_and_panics_fail_only_their_request() {
         assert_eq!(pair.streams_opened(), 1);
     });
 }
+
+/// That server takes 200 requests at a time, and closes a connection after 20 quick cancellations.
+#[test]
+fn requests_that_time_out_while_they_wait_for_axums_server_fail_no_other() {
+    with_cold_pair(async |pair| {
+        let listener = pair.cluster.node(1).listen("axum").unwrap();
+        tokio::spawn(axum::serve(listener, router(&pair.parked)).into_future());
+        let client = pair.cluster.node(0).http_client("axum");
+
+        let paths = ["/sleep/3000"].into_iter().chain(["/sleep/9000"; 199]);
+        let bystanders: JoinSet<_> = paths.map(|path| fetch(&client, request(path))).collect();
+        sleep(SECOND).await;
+        join_all((0..30).map(|_| timeout(SECOND, client.request(request("/hello"))))).await;
+
+        assert_eq!(fetch(&client, upload("/echo", large(1))).await.unwrap(), MIB);
+        assert!(bystanders.join_all().await.iter().all(Result::is_ok));
+    });
+}
