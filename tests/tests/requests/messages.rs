@@ -84,12 +84,26 @@ fn an_early_response_ends_the_upload() {
 fn an_upload_continues_after_the_response() {
     with_cold_pair(async |pair| {
         let (sender, mut bodies) = tokio::sync::mpsc::channel(1);
-        let accept = async move |request: Request| sender.send(request.into_body()).await.unwrap();
+        let accept = async move |request: Request| {
+            sender.send(request.into_body()).await.unwrap();
+            "accepted"
+        };
         let client = serve(&pair, Router::new().route("/", post(accept)));
 
-        fetch(&client, upload("/", large(10))).await.unwrap();
-        drop(client);
+        let unread = client.request(upload("/", large(10))).await.unwrap();
+        sleep(SECOND).await;
+        drop((unread, client));
         assert_eq!(read(bodies.recv().await.unwrap()).await.unwrap(), 10 * MIB);
+    });
+}
+
+#[test]
+fn dropping_an_unfinished_response_cancels_its_upload() {
+    with_pair(async |mut pair| {
+        for body in [large(100), silence()] {
+            timeout(ROUND_TRIP * 3, fetch(&pair.client, upload("/echo", body))).await.unwrap_err();
+        }
+        assert!(pair.server.take().unwrap().drain(SECOND * 10).await, "no request is left");
     });
 }
 

@@ -106,7 +106,7 @@ async fn run(client: Client, call: Call) -> (Call, Outcome) {
         Kind::Small => ("echo", chunks(1, 100), Some(100)),
         Kind::Large => ("echo", large(2), Some(2 * MIB)),
         Kind::Streaming => ("echo", paced_messages(), Some(140)),
-        Kind::Cancelled(_) => ("echo", chunks(3, 50_000), Some(150_000)),
+        Kind::Cancelled(_) => ("echo", large(12), Some(12 * MIB)),
         Kind::UnreadResponse => ("download", Body::empty(), None),
         Kind::UnreadUpload => ("hang", large(9), None),
         Kind::Watch => ("watch", Body::empty(), None),
@@ -199,6 +199,12 @@ fn no_request_runs_twice_or_against_its_error_or_fails_because_of_another() {
         (0..NODES).filter(|node| paused[*node]).for_each(|node| cluster.resume(node));
         let calls = calls.join_all().await;
         cluster.run_for(SECOND * 5).await;
+
+        for node in 0..STABLE {
+            // Callers that have crashed are only detected by their silence.
+            let server = cluster.app(node).server.lock().unwrap().take().unwrap();
+            assert!(server.drain(SECOND * 70).await, "a request has outlived its caller");
+        }
 
         let runs = runs.lock().unwrap();
         assert!(calls.iter().any(|(_, outcome)| *outcome == Outcome::Succeeded));
