@@ -47,11 +47,17 @@ impl Budget {
 }
 
 impl Account {
-    /// Returns how full the member's share or the whole budget is, whichever is fuller.
+    pub(super) fn percent_of_share(&self) -> usize {
+        self.used.load(Relaxed) / (self.budget.per_member / 100)
+    }
+
+    /// Returns how full the whole budget is.
+    pub(super) fn percent_of_total(&self) -> usize {
+        self.budget.used.load(Relaxed) / (self.budget.total / 100)
+    }
+
     pub(in crate::http) fn percent_used(&self) -> usize {
-        let percent = |used: &AtomicUsize, limit: usize| used.load(Relaxed) / (limit / 100);
-        let Budget { per_member, total, used, .. } = &*self.budget;
-        percent(&self.used, *per_member).max(percent(used, *total))
+        self.percent_of_share().max(self.percent_of_total())
     }
 
     pub(in crate::http) fn is_exhausted(&self) -> bool {
