@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
+use axum::routing::get;
 use futures_util::future::join_all;
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
@@ -101,5 +103,25 @@ fn a_drain_waits_for_a_request_over_http1() {
 
         assert!(drain(&mut pair, SECOND * 10).await.0);
         assert_eq!(call.await.unwrap().unwrap().status(), 200);
+    });
+}
+
+#[test]
+fn a_drain_fails_if_it_cuts_off_the_last_frame_of_a_response() {
+    with_cold_pair(async |mut pair| {
+        // Just more than the simulated stream buffers.
+        let late = async || {
+            sleep(SECOND).await;
+            vec![0_u8; 1_060 << 10]
+        };
+        pair.server = pair.cluster.node(1).serve("x", Router::new().route("/", get(late))).ok();
+        let connector = pair.cluster.node(0).connector("x");
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        let call = builder.http2_only(true).build::<_, Body>(connector).request(request("/"));
+        tokio::spawn(call);
+        sleep(SECOND / 2).await;
+
+        pair.cluster.isolate(0);
+        assert!(!drain(&mut pair, SECOND * 3).await.0);
     });
 }
