@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chitchat_conditions::LinkProfile;
+use chitchat_test_support::figure::expect_figure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -73,4 +75,22 @@ async fn a_writer_gets_only_a_little_ahead_of_a_slow_link() {
     }
 
     assert!(written < 250_000, "{written} bytes");
+}
+
+/// A lost packet keeps all later bytes in the send window, until it has been repeated.
+#[tokio::test(start_paused = true)]
+async fn a_writer_fills_a_link_that_loses_packets() {
+    const LEN: usize = 4_000_000;
+    let link = LinkProfile { rate: Some(100_000_000), delay: MS * 5, loss: 0.01, ..link() };
+    let Simulated { network: _network, alice, bob, .. } = Simulated::new(link, 0).await;
+    let (mut writer, mut reader) = open(&bob, &alice).await;
+    tokio::spawn(async move { writer.write_all(&vec![0; 2 * LEN]).await });
+
+    let mut buffer = vec![0; LEN];
+    reader.read_exact(&mut buffer).await.unwrap();
+    let begun = Instant::now();
+    reader.read_exact(&mut buffer).await.unwrap();
+
+    let share = link.transmission(LEN).div_duration_f64(begun.elapsed());
+    expect_figure(share > 0.87, format_args!("{share:.2} of the link's rate"));
 }
