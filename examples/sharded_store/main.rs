@@ -16,6 +16,7 @@ mod values;
 use std::io::{Write as _, stdout};
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::http::{Method, StatusCode};
 use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
@@ -51,22 +52,20 @@ fn take_owner(nodes: &mut Vec<Node>) -> Result<Node, Error> {
     Ok(nodes.remove(position.ok_or("the owner is not one of the nodes")?))
 }
 
-async fn write(node: &Node) {
+/// Writes or reads all keys, and retries while they move. As the only writer, it can repeat a write.
+async fn access_all(node: &Node, method: Method) -> Result<(), Error> {
     for key in KEYS {
-        node.store.request(Method::PUT, key, key.to_uppercase().into()).await;
-    }
-}
-
-/// Reads all keys, and waits for those that are still moving.
-async fn read(node: &Node) -> Result<(), Error> {
-    for key in KEYS {
-        let expected = (StatusCode::OK, key.to_uppercase().into());
-        let arrival = async {
-            while node.store.request(Method::GET, key, "".into()).await != expected {
+        let value = Bytes::from(key.to_uppercase());
+        let (body, expected) = match method {
+            Method::PUT => (value, (StatusCode::NO_CONTENT, Bytes::new())),
+            _ => (Bytes::new(), (StatusCode::OK, value)),
+        };
+        let success = async {
+            while node.store.request(method.clone(), key, body.clone()).await != expected {
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        timeout(Duration::from_secs(30), arrival).await.map_err(|_| format!("{key} is lost"))?;
+        timeout(Duration::from_secs(30), success).await.map_err(|_| format!("{key} is lost"))?;
     }
     Ok(())
 }
@@ -80,22 +79,22 @@ async fn main() -> Result<(), Error> {
         nodes.push(start(&format!("node-{index}"), &nodes, &secret).await?);
     }
     wait_until_all_are_ready(&nodes).await?;
-    write(&nodes[0]).await;
-    read(&nodes[1]).await?;
+    access_all(&nodes[0], Method::PUT).await?;
+    access_all(&nodes[1], Method::GET).await?;
 
     let leaving = take_owner(&mut nodes)?;
     let name = leaving.gossip.id().node_id;
     say(format!("\n{name} leaves. It serves until its peers know, and hands its values over."));
     leaving.leave().await?;
-    read(&nodes[1]).await?;
+    access_all(&nodes[1], Method::GET).await?;
 
     say(format!("\n{name} returns empty, and its peers hand the values back."));
     nodes.push(start(&name, &nodes, &secret).await?);
     wait_until_all_are_ready(&nodes).await?;
-    read(&nodes[1]).await?;
+    access_all(&nodes[1], Method::GET).await?;
 
     say(format!("\n{name} crashes. Its values are lost, and its keys move to the next node."));
     take_owner(&mut nodes)?.crash().await?;
-    write(&nodes[0]).await;
-    read(&nodes[1]).await
+    access_all(&nodes[0], Method::PUT).await?;
+    access_all(&nodes[1], Method::GET).await
 }

@@ -19,8 +19,7 @@ use axum::http::{Method, StatusCode};
 use axum::routing::{get, put};
 use chitchat::{ChitchatHandle, NodeId, StreamPeer, http};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::drain::drain_and_leave;
@@ -43,9 +42,7 @@ type Reply = (StatusCode, Bytes);
 pub(crate) struct Node {
     pub(crate) gossip: ChitchatHandle,
     pub(crate) store: Arc<Store>,
-    /// The server finishes its requests and stops when this is dropped.
-    stop_server: oneshot::Sender<()>,
-    server: JoinHandle<std::io::Result<()>>,
+    server: http::Server,
     handover_task: JoinSet<()>,
 }
 
@@ -66,12 +63,8 @@ impl Node {
             .route("/keys/{key}", get(on_any_key).put(on_any_key))
             .route("/local/{key}", get(on_local_key).put(on_local_key))
             .route("/handover/{key}/{version}", put(handover::on_handover))
-            .with_state(store.clone())
-            .into_make_service_with_connect_info::<StreamPeer>();
-        let (stop_server, stopped) = oneshot::channel();
-        let server = axum::serve(gossip.listen(SERVICE)?, router);
-        let server = server.with_graceful_shutdown(async { _ = stopped.await });
-        let server = tokio::spawn(server.into_future());
+            .with_state(store.clone());
+        let server = gossip.serve(SERVICE, router)?;
 
         let mut handover_task = JoinSet::new();
         handover_task.spawn(handover::follow_owners(store.clone()));
@@ -79,7 +72,7 @@ impl Node {
         // Until then, the node may see only itself, and would own every key.
         gossip.synced().await?;
         gossip.set(READY, "true")?;
-        Ok(Node { gossip, store, stop_server, server, handover_task })
+        Ok(Node { gossip, store, server, handover_task })
     }
 
     pub(crate) async fn wait_for_ready_nodes(&self, count: usize) -> Result<(), Error> {
@@ -90,8 +83,7 @@ impl Node {
 
     pub(crate) async fn leave(mut self) -> Result<(), Error> {
         let finish_requests = async {
-            drop(self.stop_server);
-            timeout(REQUEST_TIMEOUT, self.server).await.ok();
+            self.server.drain(REQUEST_TIMEOUT).await;
             self.handover_task.shutdown().await;
             handover::finish(&self.store).await;
         };
@@ -119,7 +111,10 @@ impl Store {
         chitchat::rank(key, ready).map(|state| state.id().node_id.clone()).collect()
     }
 
-    /// Gets the reply of the first node that answers. Both methods are safe to repeat.
+    /// Gets the reply of the first node that answers.
+    ///
+    /// A write that may have run is not repeated, because its first copy could still replace a later
+    /// write. Its caller gets status 502.
     pub(crate) async fn request(&self, method: Method, key: &str, body: Bytes) -> Reply {
         if key.len() > MAX_KEY_BYTES {
             return (StatusCode::URI_TOO_LONG, Bytes::new());
@@ -139,6 +134,9 @@ impl Store {
             }
             match self.send(&owner, method.clone(), &path, body.clone()).await {
                 Ok(reply) => return reply,
+                Err(error) if method == Method::PUT && may_have_run(&error) => {
+                    return (StatusCode::BAD_GATEWAY, error.to_string().into());
+                }
                 Err(error) => (self.log)(format!("{owner} failed ({error}); trying the next node")),
             }
         }
@@ -195,6 +193,11 @@ async fn on_local_key(
 ) -> Reply {
     (store.log)(format!("{method} {key:?} from {}", caller.node_id));
     store.apply(&method, &key, body)
+}
+
+/// After a timeout, or an error in the response's body, the request may have run too.
+fn may_have_run(error: &Error) -> bool {
+    error.downcast_ref().is_none_or(http::Error::may_have_run)
 }
 
 /// Escapes a key for the path of a URL.

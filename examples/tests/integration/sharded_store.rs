@@ -10,18 +10,20 @@ mod store;
 mod values;
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use axum::Router;
 use axum::http::{Method, StatusCode};
-use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
 use chitchat::tls::{TlsConfig, generate_secret};
+use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_test_support::detector::TOLERANT_PHI;
 use chitchat_test_support::size::quick_or_full;
-use chitchat_test_support::wait::soon;
+use chitchat_test_support::wait::{soon, until};
 use store::{Node, Store};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use values::{Value, Values};
 
@@ -45,11 +47,15 @@ impl Cluster {
         self.join_at(&["127.0.0.1:0"], name, tls).await;
     }
 
-    async fn join_at(&mut self, listen: &[&str], name: &str, tls: &TlsConfig) {
+    async fn spawn(&self, listen: &[&str], name: &str, tls: &TlsConfig) -> ChitchatHandle {
         let seeds = self.nodes.first().map(|it| it.gossip.local_addrs()).unwrap_or_default();
         let config = ChitchatConfig::builder("store", name).listen(listen).seeds(seeds);
         let config = config.phi_threshold(TOLERANT_PHI).build().unwrap();
-        let gossip = chitchat::spawn(config, QuicTransport::new(tls.clone())).await.unwrap();
+        chitchat::spawn(config, QuicTransport::new(tls.clone())).await.unwrap()
+    }
+
+    async fn join_at(&mut self, listen: &[&str], name: &str, tls: &TlsConfig) {
+        let gossip = self.spawn(listen, name, tls).await;
         let log = self.log.clone();
         let log = move |line| log.lock().unwrap().push(line);
         self.nodes.push(Node::start(gossip, log).await.unwrap());
@@ -116,8 +122,44 @@ async fn the_owner_names_its_callers_who_reuse_connections_and_move_on_after_a_c
     assert_eq!(cluster.nodes[0].gossip.stats().streams.opened, 1);
 
     cluster.nodes.pop().unwrap().crash().await.unwrap();
+    // A write that enters the connection while it closes may have run, and would not move on.
+    until("the connection ends", || cluster.nodes[0].gossip.stats().streams.open == 0).await;
     cluster.write_and_read(0, 1, &key, "moved").await;
     assert_eq!(cluster.lines(&format!("b: PUT {key:?} from a")).len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_moves_on_only_if_it_has_not_run_and_a_read_always_does() {
+    let [a, b, _] = with_secret(&generate_secret().unwrap());
+    let cluster = Cluster::start(&[a]).await;
+    let store = &cluster.nodes[0].store;
+
+    // The owner starts each request, and never finishes one.
+    let owner = cluster.spawn(&["127.0.0.1:0"], "b", &b).await;
+    let (report_start, mut starts) = mpsc::unbounded_channel();
+    let router = Router::new().fallback(async move || {
+        report_start.send(()).unwrap();
+        pending::<()>().await;
+    });
+    let server = owner.serve("store", router).unwrap();
+    owner.set(store::READY, "true").unwrap();
+    soon("both are ready", cluster.nodes[0].wait_for_ready_nodes(2)).await.unwrap();
+
+    let key = cluster.key_of(&["b", "a"]);
+    let request = |method| store.request(method, &key, "value".into());
+    let interrupt = async {
+        for _ in 0..2 {
+            soon("a request starts", starts.recv()).await;
+        }
+        server.drain(Duration::ZERO).await
+    };
+    let (write, read, _) = tokio::join!(request(Method::PUT), request(Method::GET), interrupt);
+    assert_eq!((write.0, read.0), (StatusCode::BAD_GATEWAY, StatusCode::NOT_FOUND));
+    assert!(store.values().get(&key).is_none());
+
+    until("the connection ends", || store.gossip.stats().streams.open == 0).await;
+    assert_eq!(request(Method::PUT).await.0, StatusCode::NO_CONTENT);
+    assert!(store.values().get(&key).is_some());
 }
 
 #[tokio::test]
