@@ -1,9 +1,10 @@
-//! Streams between two nodes, compared with plain mutual TLS. `benches/iroh` shares this module, and
-//! adds iroh's streams.
+//! Streams and calls between two nodes, compared with plain mutual TLS. `benches/iroh` shares this
+//! module, and adds iroh's streams.
 //!
 //! Each link gets a process of its own, in which the subjects take turns at each case.
 
 mod cases;
+mod meter;
 pub(crate) mod server;
 pub(crate) mod subjects;
 mod table;
@@ -15,7 +16,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use crate::delay_line;
-use cases::{CASES, Timing};
+use cases::CASES;
+use meter::Timing;
 use subjects::Subject;
 use table::Figure;
 

@@ -3,19 +3,22 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use chitchat::ChitchatConfig;
 use chitchat::quic::QuicTransport;
 use chitchat::tcp::TlsTcpTransport;
 use chitchat::tls::{TlsConfig, generate_secret};
 use chitchat::transport::Transport;
+use chitchat::{ChitchatConfig, ChitchatHandle};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::server::serve;
+use super::meter::Meter;
+use super::server::Server;
 
 const CLUSTER: &str = "bench";
 const SERVICE: &str = "bench";
+/// The service for HTTP.
+pub(super) const API: &str = "api";
 const ANY_PORT: &str = "127.0.0.1:0";
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -25,9 +28,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
 type Opening = Pin<Box<dyn Future<Output = anyhow::Result<Box<dyn Stream>>> + Send>>;
 
 /// How a subject makes calls.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone)]
 pub(crate) enum Calls {
-    /// All callers share one stream.
+    /// All callers share one `http_client` of this node.
+    ByNode(ChitchatHandle),
+    /// All callers share one stream, with hyper's defaults at both ends.
     OverHttp2,
     /// Each call opens a stream, on a connection that stays open.
     #[allow(dead_code, reason = "only `benches/iroh` has such a subject")]
@@ -38,6 +43,7 @@ pub(crate) enum Calls {
 pub(crate) struct Subject {
     pub(super) name: &'static str,
     pub(super) calls: Calls,
+    pub(super) uploads: Arc<Meter>,
     open: Arc<dyn Fn() -> Opening + Send + Sync>,
 }
 
@@ -45,6 +51,7 @@ impl Subject {
     pub(crate) fn new<F, S>(
         name: &'static str,
         calls: Calls,
+        server: &Server,
         open: impl Fn() -> F + Send + Sync + 'static,
     ) -> Subject
     where
@@ -55,7 +62,7 @@ impl Subject {
             let opening = open();
             Box::pin(async { Ok(Box::new(opening.await?) as Box<dyn Stream>) })
         };
-        Subject { name, calls, open: Arc::new(open) }
+        Subject { name, calls, uploads: server.uploads.clone(), open: Arc::new(open) }
     }
 
     pub(super) fn open(&self) -> Opening {
@@ -82,18 +89,20 @@ async fn ours<T: Transport>(
         let transport = transport(TlsConfig::from_secret(secret)?);
         anyhow::Ok(chitchat::spawn(config.build()?, transport).await?)
     };
-    let server = spawn("server", &[]).await?;
-    let client = spawn("client", server.local_addrs()).await?;
+    let node = spawn("server", &[]).await?;
+    let client = spawn("client", node.local_addrs()).await?;
     client.watch(|snapshot| snapshot.node("server").is_some()).wait_for(|known| *known).await?;
 
-    let mut listener = server.listen(SERVICE)?;
+    let server = Server::default();
+    let http_server = node.serve(API, server.router())?;
+    let (mut listener, serving) = (node.listen(SERVICE)?, server.clone());
     tokio::spawn(async move {
-        let _server = server;
+        let _keep_running = (node, http_server);
         while let Ok(stream) = listener.accept().await {
-            serve(stream);
+            serving.serve(stream);
         }
     });
-    Ok(Subject::new(name, Calls::OverHttp2, move || {
+    Ok(Subject::new(name, Calls::ByNode(client.clone()), &server, move || {
         let client = client.clone();
         async move { Ok(client.connect("server", SERVICE).await?) }
     }))
@@ -108,16 +117,18 @@ async fn plain_tls(secret: &str) -> anyhow::Result<Subject> {
 
     let listener = TcpListener::bind(ANY_PORT).await?;
     let addr = listener.local_addr()?;
+    let server = Server::default();
+    let serving = server.clone();
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
-            let acceptor = acceptor.clone();
+            let (acceptor, serving) = (acceptor.clone(), serving.clone());
             tokio::spawn(async move {
                 socket.set_nodelay(true)?;
-                acceptor.accept(socket).await.map(serve)
+                acceptor.accept(socket).await.map(|stream| serving.serve(stream))
             });
         }
     });
-    Ok(Subject::new("plain TLS", Calls::OverHttp2, move || {
+    Ok(Subject::new("plain TLS", Calls::OverHttp2, &server, move || {
         let connector = connector.clone();
         async move {
             let socket = TcpStream::connect(addr).await?;

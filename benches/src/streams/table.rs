@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::str::FromStr;
 
-use super::cases::Cost;
+use super::meter::Cost;
 
 /// The subjects whose times are divided.
 const RATIOS: [(&str, &str); 3] =

@@ -12,7 +12,7 @@ use iroh::endpoint::{Connection, RecvStream, SendStream, presets};
 use iroh::{Endpoint, EndpointAddr, RelayMode};
 use tokio::io::{Join, join};
 
-use streams::server::serve;
+use streams::server::Server;
 use streams::subjects::{Calls, Subject};
 
 const USAGE: &str = "usage: [SCALE [LINK [CASE [SUBJECT]]]]";
@@ -25,15 +25,18 @@ fn main() -> anyhow::Result<()> {
 }
 
 async fn subjects() -> anyhow::Result<Vec<Subject>> {
-    let (client, addr) = start_pair().await?;
-    let with_own_connections = Subject::new("iroh", Calls::OverHttp2, move || {
+    let server = Server::default();
+    let (client, addr) = start_pair(server.clone()).await?;
+    let with_own_connections = Subject::new("iroh", Calls::OverHttp2, &server, move || {
         let (client, addr) = (client.clone(), addr.clone());
         async move { open(&client.connect(addr, ALPN).await?).await }
     });
 
-    let (client, addr) = start_pair().await?;
+    let server = Server::default();
+    let (client, addr) = start_pair(server.clone()).await?;
     let connection = client.connect(addr, ALPN).await?;
-    let multiplexed = Subject::new("iroh, stream per call", Calls::StreamPerCall, move || {
+    let name = "iroh, stream per call";
+    let multiplexed = Subject::new(name, Calls::StreamPerCall, &server, move || {
         let _keeps_running = &client;
         let connection = connection.clone();
         async move { open(&connection).await }
@@ -47,15 +50,16 @@ async fn open(connection: &Connection) -> anyhow::Result<Join<RecvStream, SendSt
 }
 
 /// Starts a server, and returns a client with the server's address.
-async fn start_pair() -> anyhow::Result<(Endpoint, EndpointAddr)> {
-    let server = bind().await?;
-    let addr = EndpointAddr::new(server.id()).with_ip_addr(server.bound_sockets()[0]);
+async fn start_pair(server: Server) -> anyhow::Result<(Endpoint, EndpointAddr)> {
+    let endpoint = bind().await?;
+    let addr = EndpointAddr::new(endpoint.id()).with_ip_addr(endpoint.bound_sockets()[0]);
     tokio::spawn(async move {
-        while let Some(incoming) = server.accept().await {
+        while let Some(incoming) = endpoint.accept().await {
+            let server = server.clone();
             tokio::spawn(async move {
                 let connection = incoming.await?;
                 while let Ok((send, receive)) = connection.accept_bi().await {
-                    serve(join(receive, send));
+                    server.serve(join(receive, send));
                 }
                 anyhow::Ok(())
             });
