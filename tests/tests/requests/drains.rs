@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::extract::Path;
 use axum::routing::get;
 use futures_util::future::join_all;
 use hyper_util::client::legacy;
@@ -107,21 +108,23 @@ fn a_drain_waits_for_a_request_over_http1() {
 }
 
 #[test]
-fn a_drain_fails_if_it_cuts_off_the_last_frame_of_a_response() {
+fn a_drain_fails_if_it_cuts_off_even_the_last_frame_of_a_response() {
     with_cold_pair(async |mut pair| {
-        // Just more than the simulated stream buffers.
-        let late = async || {
+        let late = async |Path(kib): Path<usize>| {
             sleep(SECOND).await;
-            vec![0_u8; 1_060 << 10]
+            vec![0_u8; kib << 10]
         };
-        pair.server = pair.cluster.node(1).serve("x", Router::new().route("/", get(late))).ok();
-        let connector = pair.cluster.node(0).connector("x");
-        let mut builder = legacy::Client::builder(TokioExecutor::new());
-        let call = builder.http2_only(true).build::<_, Body>(connector).request(request("/"));
-        tokio::spawn(call);
+        let router = Router::new().route("/{kib}", get(late));
+        pair.server = pair.cluster.node(1).serve("x", router).ok();
+
+        // The simulated stream buffers 1,024 KiB.
+        let client = pair.cluster.node(0).http_client("x");
+        let calls = tokio::spawn(join_all(["/100", "/940"].map(|it| fetch(&client, request(it)))));
         sleep(SECOND / 2).await;
 
         pair.cluster.isolate(0);
         assert!(!drain(&mut pair, SECOND * 3).await.0);
+        pair.cluster.heal();
+        assert!(calls.await.unwrap()[1].is_err());
     });
 }
