@@ -117,9 +117,9 @@ fn a_drain_fails_if_it_cuts_off_even_the_last_frame_of_a_response() {
         let router = Router::new().route("/{kib}", get(late));
         pair.server = pair.cluster.node(1).serve("x", router).ok();
 
-        // The simulated stream buffers 1,024 KiB.
+        // The simulated stream accepts 1,024 KiB, and one more frame.
         let client = pair.cluster.node(0).http_client("x");
-        let calls = tokio::spawn(join_all(["/100", "/940"].map(|it| fetch(&client, request(it)))));
+        let calls = tokio::spawn(join_all(["/100", "/1004"].map(|it| fetch(&client, request(it)))));
         sleep(SECOND / 2).await;
 
         pair.cluster.isolate(0);
