@@ -106,3 +106,25 @@ async fn small_calls_overtake_bodies_that_are_one_large_chunk_each() {
     reply.unwrap();
     assert!(took < SECOND * 3, "{took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_response_survives_an_outage_during_the_shutdown() {
+    let it = start(LinkProfile::default()).await;
+    let call = tokio::spawn(fetch(&it.client, request("/sleep/1000")));
+    sleep(SECOND / 2).await;
+
+    let link = LinkProfile { delay: ROUND_TRIP / 2, ..LinkProfile::default() };
+    let outage = async {
+        sleep(SECOND / 4).await;
+        it.hosts[1].set_uplink(LinkProfile { loss: 1.0, ..link });
+        sleep(SECOND * 4).await;
+        it.hosts[1].set_uplink(link);
+    };
+    let stop = async {
+        assert!(it.server.drain(SECOND * 10).await);
+        it.nodes[1].shutdown().await.unwrap();
+    };
+    tokio::join!(outage, stop);
+
+    call.await.unwrap().unwrap();
+}
