@@ -55,10 +55,17 @@ pub async fn spawn<T: Transport>(
     transport: T,
 ) -> Result<ChitchatHandle, SpawnError> {
     let runtime = tokio::runtime::Handle::try_current().map_err(|_| SpawnError::NoRuntime)?;
-    let spawner = Box::new(move |task| drop(runtime.spawn(task)));
+    // Only the node's task owns this, or a handle would keep the descriptors of a stopped runtime open.
+    let runtime = Arc::new(runtime);
+    let weak = Arc::downgrade(&runtime);
+    let spawner = Box::new(move |task| drop(weak.upgrade().map(|runtime| runtime.spawn(task))));
 
     let (handle, task) = prepare(config, transport, spawner).await?;
-    tokio::spawn(watchdog::watch(task, handle.gossip_interval()));
+    let task = watchdog::watch(task, handle.gossip_interval());
+    tokio::spawn(async move {
+        task.await;
+        drop(runtime);
+    });
     vacate_lifo_slot();
     Ok(handle)
 }

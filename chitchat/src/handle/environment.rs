@@ -11,7 +11,8 @@ impl ChitchatHandle {
     ///
     /// Unlike with [`tokio::spawn`], a cluster of `chitchat::testing` pauses and crashes the task
     /// together with its node. Otherwise, the task keeps running when the node stops. Give it a
-    /// [weak handle](Self::downgrade), unless it should keep the node running.
+    /// [weak handle](Self::downgrade), unless it should keep the node running. If the node has
+    /// already stopped, the task may never run.
     pub fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) {
         (self.inner.spawner)(Box::pin(task));
     }
