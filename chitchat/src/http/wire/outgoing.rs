@@ -6,8 +6,8 @@ use std::task::{Context, Poll, ready};
 
 use axum::BoxError;
 use axum::body::{Body, HttpBody as _};
-use axum::http::HeaderMap;
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING, UPGRADE};
+use axum::http::{HeaderMap, request};
 use bytes::Bytes;
 use h2::{Reason, SendStream};
 
@@ -22,6 +22,12 @@ const FIELD_OVERHEAD: usize = 32;
 /// then close the whole connection.
 pub(in crate::http) fn header_size(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_OVERHEAD).sum()
+}
+
+/// Returns the size of a request's headers, including its path.
+pub(in crate::http) fn head_size(head: &request::Parts) -> usize {
+    let path = head.uri.path_and_query().map_or("", |path| path.as_str());
+    header_size(&head.headers) + path.len()
 }
 
 /// Removes the headers that HTTP/2 forbids (RFC 9113, section 8.2.2), and announces a known length.
