@@ -48,8 +48,9 @@ impl Member {
 
     /// Returns whether gossip gives no reason to doubt a connection to these addresses.
     pub(super) fn is_alive_at(&self, dialled: &Addrs) -> bool {
-        let snapshot = self.caller.node.upgrade().map(|node| node.snapshot());
-        snapshot.is_some_and(|it| self.is_alive_in(&it) && self.addrs(&it) == *dialled)
+        let Some(node) = self.caller.node.upgrade() else { return false };
+        let snapshot = node.snapshot();
+        self.is_alive_in(&snapshot) && self.addrs(&snapshot) == *dialled
     }
 
     /// Returns why the requests on a silent connection should stop waiting, if they should.
@@ -66,7 +67,8 @@ impl Member {
     /// Unlike a timeout, this distinguishes a process that has exited from a pause or a partition.
     fn is_port_closed(&self) -> bool {
         let Some(node) = self.caller.node.upgrade() else { return false };
-        node.node_health(self.node_id.as_str()).ok().flatten().is_some_and(|it| it.port_closed)
+        let health = node.node_health(self.node_id.as_str()).ok().flatten();
+        health.is_some_and(|health| health.port_closed)
     }
 
     fn is_alive_in(&self, snapshot: &ClusterStateSnapshot) -> bool {

@@ -72,6 +72,10 @@ impl Account {
 }
 
 impl Charge {
+    pub(super) fn account(&self) -> &Account {
+        &self.account
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
