@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::stream::Shared;
+use crate::sync::poll_until;
 
 /// How long to wait for streams that make no progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Polling is cheap here, because it runs only while the node stops.
-const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Stops the streams, and waits until all of them are closed or stalled.
 pub(super) async fn flush(streams: &[Arc<Shared>]) {
     streams.iter().for_each(|stream| stream.channel().stop());
 
+    let are_closed = || streams.iter().all(|stream| !stream.channel().is_connected());
     loop {
         let before = acknowledgements(streams);
-        if timeout(STALL_TIMEOUT, all_closed(streams)).await.is_ok() {
+        if timeout(STALL_TIMEOUT, poll_until(are_closed)).await.is_ok() {
             return;
         }
 
@@ -33,12 +33,4 @@ pub(super) async fn flush(streams: &[Arc<Shared>]) {
 
 fn acknowledgements(streams: &[Arc<Shared>]) -> Vec<Option<u64>> {
     streams.iter().map(|stream| stream.channel().acknowledgements()).collect()
-}
-
-async fn all_closed(streams: &[Arc<Shared>]) {
-    for stream in streams {
-        while stream.channel().is_connected() {
-            sleep(CHECK_INTERVAL).await;
-        }
-    }
 }

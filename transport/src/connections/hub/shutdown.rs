@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::connections::code::CloseCode;
 use crate::connections::hub::Hub;
 use crate::connections::protocol::Protocol;
+use crate::sync::poll_until;
 
 /// How long to send queued messages when the transport closes. A working connection needs far less,
 /// but a message for an unreachable peer can hold up the shutdown for all of this time. A peer that
@@ -91,13 +92,6 @@ impl<P: Protocol> Hub<P> {
     fn abort_tasks(&self) {
         self.tasks.abort();
         self.connections().forget();
-    }
-}
-
-/// Polling is cheap here, because it runs only during the shutdown.
-async fn poll_until(is_done: impl Fn() -> bool) {
-    while !is_done() {
-        sleep(Duration::from_millis(2)).await;
     }
 }
 
