@@ -59,8 +59,8 @@
 //! - a chain to one of the trusted CAs. Put intermediate certificates after the node's own.
 //!
 //! Name constraints on URIs and directory names are not supported, so certificates from a CA with
-//! such constraints are rejected. The expiry of a trusted CA's own certificate is not checked: to
-//! stop trusting a CA, remove it.
+//! such constraints are rejected. An expired CA is no longer trusted, unless it has issued this
+//! node's certificate. A trusted certificate with `CA:FALSE` admits only itself.
 //!
 //! Several clusters can share a CA, because a certificate that names another cluster is rejected.
 //!

@@ -155,6 +155,15 @@ pub(crate) fn is_foreign(shown: &str, template: &SanTemplate, cluster_id: &str) 
     !names_cluster(template) && !names_cluster(SanTemplate::standard())
 }
 
+/// Returns whether a certificate names a node of any cluster, with this template or the default one.
+pub(crate) fn names_a_node(certificate: &[u8], template: &SanTemplate) -> bool {
+    let Sans { uris, dns_names } = Sans::of(certificate).unwrap_or_default();
+    let mut sans = uris.iter().chain(&dns_names).filter_map(|san| str::from_utf8(san).ok());
+    sans.any(|san| {
+        template.parse_san(san).is_ok() || SanTemplate::standard().parse_san(san).is_ok()
+    })
+}
+
 /// Returns whether a peer with any other template could read this node id from the certificate.
 pub(crate) fn could_name(end_entity: &[u8], node_id: &str) -> bool {
     let Some(sans) = Sans::of(end_entity) else { return false };

@@ -4,7 +4,8 @@
 //! root must still be able to revoke the intermediate CAs next to it. So this module works out
 //! which anchors issued which, and applies the revocation lists to that hierarchy.
 //!
-//! Only revocation and expiry withdraw trust. An anchor's start date and extensions are not
+//! An anchor that is [no issuer](may_issue) is trusted only as that exact certificate. Otherwise,
+//! only revocation and expiry withdraw trust. An anchor's start date and other extensions are not
 //! enforced, and it needs no list from its issuer, because running clusters may depend on such an
 //! anchor.
 
@@ -16,6 +17,8 @@ use rustls::pki_types::{CertificateDer, TrustAnchor};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use crate::der;
+use crate::name::check::names_a_node;
+use crate::name::san::SanTemplate;
 use crate::time_text::Utc;
 use crate::verify::revocation::RevocationLists;
 use crate::verify::x509::{Validity, is_valid_signature, parse, shown_name};
@@ -44,9 +47,16 @@ pub(crate) struct AnchorInfo {
     pub(crate) subject: String,
     pub(crate) validity: Validity,
     pub(crate) status: AnchorStatus,
+    /// The anchor's own certificate, if it may not issue any other.
+    pub(crate) pinned: Option<CertificateDer<'static>>,
 }
 
 impl AnchorInfo {
+    /// Returns whether a path from this certificate may end at the anchor.
+    pub(crate) fn vouches_for(&self, end_entity: &CertificateDer<'_>) -> bool {
+        self.pinned.as_ref().is_none_or(|pinned| pinned == end_entity)
+    }
+
     pub(crate) fn is_trusted(&self) -> bool {
         self.status != AnchorStatus::Revoked
     }
@@ -109,12 +119,25 @@ impl AnchorInfo {
     }
 }
 
-/// Returns a warning if any anchors were not meant to issue certificates, since they now can.
-pub(crate) fn non_ca_warning(certificates: &[CertificateDer<'_>]) -> Option<String> {
+/// Returns whether an anchor may issue certificates.
+///
+/// Some old roots lack basic constraints, so an unmarked anchor may, unless it belongs to a node.
+pub(crate) fn may_issue(certificate: &[u8], template: &SanTemplate) -> bool {
+    let is_marked_as_ca = parse(certificate)
+        .and_then(|certificate| Some(certificate.basic_constraints().ok()??.value.ca));
+    is_marked_as_ca.unwrap_or_else(|| !names_a_node(certificate, template))
+}
+
+/// Returns a warning if any anchors can issue certificates, but do not seem to be meant for that.
+pub(crate) fn non_ca_warning(
+    certificates: &[CertificateDer<'_>],
+    template: &SanTemplate,
+) -> Option<String> {
     let subjects: Vec<String> = certificates
         .iter()
+        .filter(|certificate| may_issue(certificate, template))
         .filter_map(|certificate| parse(certificate))
-        .filter(|certificate| !is_ca(certificate))
+        .filter(|certificate| !is_ca(certificate) || names_a_node(certificate.as_raw(), template))
         .map(|certificate| format!("\"{}\"", shown_name(certificate.subject())))
         .collect();
 
@@ -124,9 +147,9 @@ pub(crate) fn non_ca_warning(certificates: &[CertificateDer<'_>]) -> Option<Stri
         count => format!("{} and {} more", subjects[..MAX_NAMED].join(", "), count - MAX_NAMED),
     };
     Some(format!(
-        "the trusted CAs include certificates that are not marked as a CA ({names}), and anyone \
-         with the key of one can issue a certificate for any node; issue the nodes' certificates \
-         from a CA, and trust only that"
+        "the trusted CAs include certificates that name a node or are not marked as a CA \
+         ({names}), and anyone with the key of one can issue a certificate for any node; issue the \
+         nodes' certificates from a CA, and trust only that"
     ))
 }
 

@@ -93,12 +93,14 @@ impl ChainVerifier {
             let anchor = webpki::anchor_from_trusted_cert(ca)
                 .map_err(|error| TlsError::bad_certificate("a trusted CA", reason(&error)))?;
             let unlimited = Validity { not_before: UNIX_EPOCH, not_after: secret::never() };
+            let may_issue = anchors::may_issue(ca, &settings.template);
             anchors.push(anchor.to_owned());
             anchor_infos.push(AnchorInfo {
                 fingerprint: fingerprint(settings.suite.common.hash_provider, ca),
                 subject: subject(ca).unwrap_or_default(),
                 validity: Validity::of(ca).unwrap_or(unlimited),
                 status: AnchorStatus::Trusted,
+                pinned: (!may_issue).then(|| ca.clone().into_owned()),
             });
         }
 
@@ -154,19 +156,32 @@ impl ChainVerifier {
             .map(|(_, info)| info)
     }
 
-    /// Looks up an anchor, and returns `None` if it is revoked.
+    /// Returns the certificates of an anchor that are not revoked, from the last to expire on.
     ///
-    /// A renewed or cross-signed CA has several equal anchors, of which the last to expire counts.
-    fn trusted_anchor(&self, anchor: &TrustAnchor<'_>) -> Option<&AnchorInfo> {
+    /// A renewed or cross-signed CA has several equal anchors.
+    fn trusted_infos(&self, anchor: &TrustAnchor<'_>) -> Vec<&AnchorInfo> {
         let all = self.anchors.iter().zip(&self.anchor_infos);
-        all.filter(|(other, info)| *other == anchor && info.is_trusted())
-            .map(|(_, info)| info)
-            .min_by_key(|info| Reverse(info.validity.not_after))
+        let equal = all.filter(|(other, _)| *other == anchor).map(|(_, info)| info);
+        let mut trusted: Vec<_> = equal.filter(|info| info.is_trusted()).collect();
+        trusted.sort_by_key(|info| Reverse(info.validity.not_after));
+        trusted
     }
 
-    /// Returns until when an anchor is trusted, or an error if it is revoked.
-    fn trusted_until(&self, anchor: &TrustAnchor<'_>) -> Result<SystemTime, Error> {
-        let info = self.trusted_anchor(anchor).ok_or(Error::CertRevoked)?;
+    /// Looks up a path's anchor. Fails if that is revoked, or may not issue the certificate.
+    fn trusted_anchor(&self, path: &VerifiedPath<'_>) -> Result<&AnchorInfo, Error> {
+        let trusted = self.trusted_infos(path.anchor());
+        if trusted.is_empty() {
+            return Err(Error::CertRevoked);
+        }
+
+        let end_entity = path.end_entity().der();
+        let vouching = trusted.into_iter().find(|info| info.vouches_for(&end_entity));
+        vouching.ok_or(Error::EndEntityUsedAsCa)
+    }
+
+    /// Returns until when a path's anchor is trusted, or an error if it is not.
+    fn trusted_until(&self, path: &VerifiedPath<'_>) -> Result<SystemTime, Error> {
+        let info = self.trusted_anchor(path)?;
         Ok(if self.is_own(info) { secret::never() } else { info.validity.not_after })
     }
 
@@ -189,8 +204,9 @@ impl ChainVerifier {
         &self,
         cas: &[CertificateDer<'_>],
     ) -> BTreeMap<String, BTreeSet<String>> {
-        let fingerprint =
-            |index: &usize| Some(self.trusted_anchor(&self.anchors[*index])?.fingerprint.clone());
+        let fingerprint = |index: &usize| {
+            Some(self.trusted_infos(&self.anchors[*index]).first()?.fingerprint.clone())
+        };
 
         let all = anchors::ancestors(cas, &self.anchors, &self.provider);
         let intermediates =
@@ -265,7 +281,7 @@ impl ChainVerifier {
 
         let path = find_path(&lists)?;
         self.ignored_revocations.check(&path, &self.lists, &self.provider);
-        Ok(first_expiry(&path)?.min(self.trusted_until(path.anchor())?))
+        Ok(first_expiry(&path)?.min(self.trusted_until(&path)?))
     }
 
     /// Returns the options with which webpki checks these lists, or `None` if there are no lists.
@@ -308,7 +324,7 @@ impl ChainVerifier {
             let times = Times { chain: unix_time(validity.not_after), anchor: unix_time(time) };
             let path =
                 self.path(&end_entity, intermediates, PeerRole::Dialler, times, None).ok()?;
-            Some(Origin { anchor: self.trusted_anchor(path.anchor())?, validity })
+            Some(Origin { anchor: self.trusted_anchor(&path).ok()?, validity })
         })
     }
 
@@ -329,7 +345,7 @@ impl ChainVerifier {
 
         // If this fails, webpki goes on to look for another path.
         let check_trust = |path: &VerifiedPath<'_>| {
-            let not_after = unix_time(self.trusted_until(path.anchor())?);
+            let not_after = unix_time(self.trusted_until(path)?);
             if revocation.is_some() && self.lists.revokes(path, &self.provider) {
                 Err(Error::CertRevoked)
             } else if times.anchor > not_after {

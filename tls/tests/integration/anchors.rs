@@ -330,18 +330,29 @@ fn a_renewed_ca_outlasts_its_expired_certificate() {
 }
 
 #[test]
-fn a_trusted_certificate_that_is_no_ca_works_and_causes_one_warning() {
-    let [mut denied, mut unmarked, mut wrong_usage] = ["n", "n", "n"].map(Party::new);
-    denied.params.is_ca = IsCa::ExplicitNoCa;
+fn a_trusted_certificate_that_is_neither_a_ca_nor_a_node_can_issue_and_causes_one_warning() {
+    let [mut unmarked, mut wrong_usage] = ["n", "n"].map(Party::new);
     unmarked.params.is_ca = IsCa::NoCa;
     wrong_usage.params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature];
 
-    for party in [denied, unmarked, wrong_usage] {
+    for party in [unmarked, wrong_usage] {
         let node = party.self_signed();
         assert_eq!(accepted([&node], &[]), [true]);
         assert_one_warning(&config(&[&ca(), &node], &[]), "not marked as a CA (\"CN=n\")");
         assert_one_warning(&config(&[&node; 5], &[]), "and 2 more");
     }
+}
+
+#[test]
+fn a_trusted_certificate_that_denies_being_a_ca_cannot_issue() {
+    let mut denied = Party::new("n");
+    denied.params.is_ca = IsCa::ExplicitNoCa;
+    let denied = denied.self_signed();
+    let us = config(&[&ca(), &denied], &[]).bind("c", "us").unwrap();
+
+    let error = us.authorize_client(denied.issue("peer").unwrap().chain()).unwrap_err();
+
+    assert_eq!(error.kind(), "not_allowed");
 }
 
 #[test]
