@@ -31,7 +31,7 @@ pub(crate) use flags::Flags;
 use parse::{accepted, address, boolean, choice, id, log_filter, text, without_scheme};
 use paths::{default_file, default_socket, expand_home};
 pub(crate) use settings::{Given, Origin, SETTINGS, Values};
-pub(crate) use state_dir::StateDir;
+pub(crate) use state_dir::{OFF, StateDir, in_state_home};
 pub(crate) use tls::{SECRET_VARIABLE, TlsFiles};
 
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use chitchat::ChitchatConfig;
 use super::Values;
 
 /// The value that turns storing off. Unlike a word, it cannot be the name of a directory.
-const OFF: &str = "/dev/null";
+pub(crate) const OFF: &str = "/dev/null";
 /// How many characters of each id the name of a default directory shows.
 const SHOWN_LEN: usize = 40;
 
@@ -26,12 +26,14 @@ impl StateDir {
         match values.path("state_dir").filter(|_| !is_empty) {
             Some(path) if path == Path::new(OFF) => StateDir::Off,
             Some(path) => StateDir::Configured(path),
-            None => {
-                let parent = xdg::BaseDirectories::with_prefix("chitchat").get_state_home();
-                StateDir::Default(parent.map(|it| it.join(name(node.cluster_id(), node.node_id()))))
-            }
+            None => StateDir::Default(in_state_home(&name(node.cluster_id(), node.node_id()))),
         }
     }
+}
+
+/// Returns the path of this name in the user's state directory, unless the user has no home.
+pub(crate) fn in_state_home(name: &str) -> Option<PathBuf> {
+    Some(xdg::BaseDirectories::with_prefix("chitchat").get_state_home()?.join(name))
 }
 
 /// Names the default directory. Never change the result, or agents would lose their keys.

@@ -8,10 +8,20 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 
 use super::{files, owner};
-use crate::config::StateDir;
+use crate::config::{StateDir, in_state_home};
 
 const ROOT: u32 = 0;
 const LOCK_FILE: &str = "lock";
+
+/// Returns the path for a file next to the default directories, and creates their parent.
+pub(crate) fn prepare_default_file(name: &str) -> io::Result<PathBuf> {
+    let location = Location::Default(in_state_home(name));
+    let prepared = location.trusted_path().and_then(|path| {
+        path.parent().map_or(Ok(()), files::create_folder)?;
+        Ok(path.to_owned())
+    });
+    prepared.map_err(|error| io::Error::other(format!("{}: {error}", location.shown().display())))
+}
 
 #[derive(Clone)]
 pub(super) enum Location {

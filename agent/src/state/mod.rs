@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 pub(crate) use check::{Inspection, check};
 use chitchat::tls::NodeTls;
 use contents::Contents;
+pub(crate) use directory::prepare_default_file;
 use directory::{Directory, Location};
 pub(crate) use initial_keys::InitialKeys;
 use owner::{Claim, Owner};

@@ -63,6 +63,11 @@ impl Backlog {
         }
     }
 
+    /// A file must list even the broadcasts that are skipped, so that the next `watch` skips them too.
+    pub(super) fn needs_old_broadcasts(&self) -> bool {
+        !self.is_new_only || self.handled.has_file()
+    }
+
     pub(super) fn record_reconnect(&mut self) {
         self.newest_of_connection = None;
     }

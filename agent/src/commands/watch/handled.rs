@@ -1,7 +1,7 @@
 //! The broadcasts that `watch --topic` has handled. Each connection begins with all unexpired
 //! broadcasts, and so does the next `watch`.
 //!
-//! The file of `--remember` has a header, and a line with the fingerprint of each broadcast. It
+//! The file that lists them has a header, and a line with the fingerprint of each broadcast. It
 //! keeps the latest ones instead of the unexpired ones, because no clock can be trusted after a
 //! reboot. Lines of JSON between them name the newest broadcast so far.
 //!
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
 use crate::exit::Failure;
+use crate::{output, state};
 
 const HEADER: &str = "chitchat handled broadcasts 1\n";
 /// A fingerprint in hexadecimal, and a line feed.
@@ -30,10 +31,22 @@ const MAX_FILE_LEN: u64 = (2 * CAPACITY * LINE_LEN) as u64;
 
 /// Identifies a broadcast. Includes the text, so that a forged copy does not hide the real one.
 pub(super) fn fingerprint(broadcast: &Broadcast) -> u128 {
+    hash([&broadcast.node_id, &broadcast.id, &broadcast.topic, &broadcast.text])
+}
+
+/// Names the default file. Never change the result, or commands would be repeated.
+fn default_name(agent: &str, topic: &str, command: &[String]) -> String {
+    let fields = [agent, topic].into_iter().chain(command.iter().map(String::as_str));
+    format!("watch-{:032x}", hash(fields))
+}
+
+fn hash(fields: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u128 {
     let mut hasher = blake3::Hasher::new();
-    for field in [&broadcast.node_id, &broadcast.id, &broadcast.topic, &broadcast.text] {
-        hasher.update(&(field.len() as u64).to_le_bytes()).update(field.as_bytes());
+    for field in fields {
+        let field = field.as_ref();
+        hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
     }
+
     let mut bytes = [0; 16];
     hasher.finalize_xof().fill(&mut bytes);
     u128::from_be_bytes(bytes)
@@ -64,6 +77,8 @@ pub(super) struct Handled {
     /// Whether this `watch` or an earlier one has reached its agent with this file.
     has_begun: bool,
     file: Option<(PathBuf, File)>,
+    /// The user has not asked for the file, so `watch` continues without it after an error.
+    is_default_file: bool,
     undo: Undo,
 }
 
@@ -76,6 +91,22 @@ impl Handled {
                 format!("cannot use {path:?}: {error}; check --remember"),
             )
         })
+    }
+
+    /// Opens the default file for this command, or warns and returns `None`.
+    pub(super) fn open_default(agent: &str, topic: &str, command: &[String]) -> Option<Handled> {
+        let path = state::prepare_default_file(&default_name(agent, topic, command));
+        let opened = path.map_err(|error| error.to_string()).and_then(|path| {
+            Handled::read(&path).map_err(|error| format!("{}: {error}", path.display()))
+        });
+
+        let warn = |error: &String| {
+            output::notice(&format!(
+                "warning: skipping earlier broadcasts, as with --new, because the handled ones \
+                 cannot be recorded in {error}; choose another file with --remember"
+            ));
+        };
+        Some(Handled { is_default_file: true, ..opened.inspect_err(warn).ok()? })
     }
 
     fn read(path: &Path) -> io::Result<Handled> {
@@ -109,6 +140,10 @@ impl Handled {
         Ok(handled)
     }
 
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     pub(super) fn is_first_use(&self) -> bool {
         !self.has_begun
     }
@@ -118,7 +153,7 @@ impl Handled {
         if std::mem::replace(&mut self.has_begun, true) {
             return Ok(());
         }
-        self.compact().map_err(|error| self.not_written(&error))
+        self.compact().or_else(|error| self.give_up_file(&error))
     }
 
     pub(super) fn newest(&self) -> Option<&Newest> {
@@ -136,13 +171,13 @@ impl Handled {
         newest: Option<Newest>,
     ) -> Result<(), Failure> {
         let written = self.append(fingerprint, newest).and_then(|()| self.sync());
-        written.map_err(|error| self.not_written(&error))
+        written.or_else(|error| self.give_up_file(&error))
     }
 
     /// Adds a broadcast for which no command runs. Thousands may come at once, so this does not wait
     /// for the disk.
     pub(super) fn skip(&mut self, fingerprint: u128) -> Result<(), Failure> {
-        self.append(fingerprint, None).map_err(|error| self.not_written(&error))
+        self.append(fingerprint, None).or_else(|error| self.give_up_file(&error))
     }
 
     /// Takes back the [`insert`](Self::insert) that has just been made.
@@ -153,24 +188,31 @@ impl Handled {
         let Some((_, file)) = &mut self.file else { return Ok(()) };
         let len = file.seek(io::SeekFrom::Start(self.undo.file_len));
         let cut = len.and_then(|len| file.set_len(len)).and_then(|()| file.sync_data());
-        cut.map_err(|error| self.not_written(&error))
+        cut.or_else(|error| self.give_up_file(&error))
     }
 
+    /// Adds a broadcast in memory, even if the file cannot be written.
     fn append(&mut self, fingerprint: u128, newest: Option<Newest>) -> io::Result<()> {
+        let written = self.write_entry(fingerprint, newest.as_ref());
+
+        self.undo.newest = self.newest.clone();
+        self.keep(fingerprint);
+        if newest.is_some() {
+            self.newest = newest;
+        }
+        written
+    }
+
+    fn write_entry(&mut self, fingerprint: u128, newest: Option<&Newest>) -> io::Result<()> {
         if let Some((_, file)) = &mut self.file
             && file.stream_position()? > MAX_FILE_LEN
         {
             self.compact()?;
         }
-        if let Some((_, file)) = &mut self.file {
-            self.undo = Undo { file_len: file.stream_position()?, newest: self.newest.clone() };
-            file.write_all(lines(newest.as_ref(), [&fingerprint])?.as_bytes())?;
-        }
-        self.keep(fingerprint);
-        if newest.is_some() {
-            self.newest = newest;
-        }
-        Ok(())
+
+        let Some((_, file)) = &mut self.file else { return Ok(()) };
+        self.undo.file_len = file.stream_position()?;
+        file.write_all(lines(newest, [&fingerprint])?.as_bytes())
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -186,11 +228,17 @@ impl Handled {
         Ok(())
     }
 
-    fn not_written(&self, error: &io::Error) -> Failure {
-        let path = self.file.as_ref().map(|(path, _)| path.clone()).unwrap_or_default();
-        Failure::failed(format!(
-            "cannot write {path:?}: {error}; restart `watch` once the file is writable"
-        ))
+    /// Closes the file after an error, and fails if the user has asked for it.
+    fn give_up_file(&mut self, error: &io::Error) -> Result<(), Failure> {
+        let path = self.file.take().map(|(path, _)| path).unwrap_or_default();
+        let problem =
+            format!("cannot write {path:?}: {error}; restart `watch` once the file is writable");
+        if !self.is_default_file {
+            return Err(Failure::failed(problem));
+        }
+
+        output::notice(&format!("warning: {problem}"));
+        Ok(())
     }
 
     fn keep(&mut self, fingerprint: u128) {

@@ -35,7 +35,8 @@ pub(crate) struct WatchArgs {
     prefix: String,
     /// Watch broadcasts on this topic instead of keys, starting with the unexpired ones.
     ///
-    /// With --exec, the command runs once per broadcast and receives it as a line of JSON.
+    /// With --exec, the command runs once per broadcast and receives it as a line of JSON. It does
+    /// not run again after a restart of `watch`, so it can safely reboot the host.
     #[arg(long, conflicts_with_all = ["prefix", "no_wait", "skip_renewals"])]
     topic: Option<String>,
     /// Skip broadcasts sent before now, or with --remember, before the file was first used.
@@ -43,8 +44,8 @@ pub(crate) struct WatchArgs {
     new: bool,
     /// Record each broadcast in this file before handling it, and skip those already recorded.
     ///
-    /// This makes it safe for a command to reboot the host or to have a supervisor restart `watch`.
-    /// Each `watch` needs its own file.
+    /// Each `watch` needs its own file. With --exec and without --new, the default is one in
+    /// ~/.local/state/chitchat for this agent, topic and command. /dev/null turns that off.
     #[arg(long, value_name = "FILE", requires = "topic")]
     remember: Option<PathBuf>,
     /// Run this command, without a shell, for the current state and then for changes, which it

@@ -4,6 +4,7 @@
 //! not read, and what waited there would be lost, as it would in a restart of the agent.
 
 use std::cell::RefCell;
+use std::path::Path;
 
 use chitchat::__internal::run_blocking;
 use tokio::sync::Notify;
@@ -15,6 +16,7 @@ use super::handled::Handled;
 use crate::client::Client;
 use crate::commands::broadcast::topic_path;
 use crate::commands::follow::{Handler, RETRY_INTERVAL, reconnect};
+use crate::config::OFF;
 use crate::exit::Failure;
 use crate::output;
 
@@ -24,27 +26,40 @@ pub(super) async fn follow(
     handler: Option<&mut Handler<'_>>,
 ) -> Result<!, Failure> {
     let path = topic_path(topic)?;
-    let handled = args.remember.as_deref().map(Handled::open).transpose()?.unwrap_or_default();
-    // A `watch` that continues a file must get what was sent while it restarted.
-    let is_new_only = args.new && handled.is_first_use();
-    let backlog = RefCell::new(Backlog::new(handled, is_new_only));
+    let client = Client::new(&args.target);
+    let backlog = RefCell::new(open_backlog(args, topic, &client)?);
     let added = Notify::new();
     tokio::select! {
         biased;
-        failure = read(args, &path, &backlog, &added) => failure,
+        failure = read(args, &client, &path, &backlog, &added) => failure,
         failure = handle(handler, &backlog, &added) => failure,
     }
 }
 
+fn open_backlog(args: &WatchArgs, topic: &str, client: &Client) -> Result<Backlog, Failure> {
+    let handled = match &args.remember {
+        Some(path) if path == Path::new(OFF) => Handled::default(),
+        Some(path) => Handled::open(path)?,
+        None if args.new || args.exec.is_empty() => Handled::default(),
+        None => match Handled::open_default(&client.address(), topic, &args.exec) {
+            Some(handled) => handled,
+            None => return Ok(Backlog::new(Handled::default(), true)),
+        },
+    };
+
+    // A `watch` that continues a file must get what was sent while it restarted.
+    let is_new_only = args.new && handled.is_first_use();
+    Ok(Backlog::new(handled, is_new_only))
+}
+
 async fn read(
     args: &WatchArgs,
+    client: &Client,
     path: &str,
     backlog: &RefCell<Backlog>,
     added: &Notify,
 ) -> Result<!, Failure> {
-    let client = Client::new(&args.target);
-    // A file must list the old broadcasts, so that the next `watch` skips them too.
-    let query = if args.new && args.remember.is_none() { "?new=true" } else { "" };
+    let query = if backlog.borrow().needs_old_broadcasts() { "" } else { "?new=true" };
     // If the first attempt fails, the command ends.
     let mut lines = client.stream(&format!("{path}{query}")).await?;
     backlog.borrow_mut().handled.begin()?;
@@ -59,7 +74,7 @@ async fn read(
             }
             // Also with --new, ask for all: some may have been sent meanwhile.
             Err(gone) => {
-                lines = reconnect(&client, path, &gone).await;
+                lines = reconnect(client, path, &gone).await;
                 backlog.borrow_mut().record_reconnect();
             }
         }

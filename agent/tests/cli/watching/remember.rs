@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -30,21 +30,30 @@ impl ScriptedAgent {
     }
 
     fn watch_with(&self, folder: &Path, args: &[&str]) -> Running {
-        let url = format!("http://{}", self.0.local_addr().expect("an address"));
-        let mut command = chitchat(["watch", "--topic", "t", "--url", &url]);
+        let mut command = chitchat(["watch", "--topic", "t", "--url", &self.url()]);
         Running::start(command.args(args).current_dir(folder))
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.0.local_addr().expect("an address"))
+    }
+
+    /// Returns the next connection, and its request.
+    pub(crate) fn accept(&self) -> (TcpStream, String) {
+        let mut stream = accept(&self.0);
+        let mut request = [0; 1_000];
+        let len = stream.read(&mut request).expect("a request");
+        (stream, String::from_utf8_lossy(&request[..len]).into_owned())
     }
 
     /// Answers one connection, closes it, and returns its request.
     pub(crate) fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) -> String {
-        let mut stream = accept(&self.0);
-        let mut request = [0; 1_000];
-        let len = stream.read(&mut request).expect("a request");
+        let (mut stream, request) = self.accept();
         write!(stream, "HTTP/1.1 200 OK\r\n\r\n").expect("taken");
         for broadcast in broadcasts() {
             writeln!(stream, "{broadcast}").expect("taken");
         }
-        String::from_utf8_lossy(&request[..len]).into_owned()
+        request
     }
 }
 
