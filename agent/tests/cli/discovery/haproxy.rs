@@ -16,7 +16,7 @@ use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::size::{is_full_run, quick_or_full};
 use chitchat_test_support::wait::block_until;
 
-use self::balancer::Balancer;
+use self::balancer::{Balancer, TEMPLATE};
 use self::clients::{Client, Download, Load};
 use self::network::Network;
 use crate::agent::{Agent, detecting};
@@ -197,6 +197,30 @@ fn a_server_is_unlisted_while_it_hangs() {
 
     server.signal("CONT");
     block_until("it serves again", || client.post() == Ok(server.addr));
+}
+
+/// An old worker would send that client's next request to a server that has stopped.
+#[test]
+fn an_idle_client_does_not_keep_an_old_worker_beyond_the_drain() {
+    let Some(balancer) = Balancer::start() else { return };
+    let agent = Agent::start("a", &[]);
+    let _follower = follow(&agent, &balancer);
+    let control = crate::short_folder();
+    let server = Server::start(&agent, reserved_addr(), control.path());
+    balancer.until_listed(&[server.addr]);
+    balancer.until_old_workers_exit();
+    let mut client = Client::new(balancer.addr);
+    assert_eq!(client.post(), Ok(server.addr));
+
+    server.hold.signal("TERM");
+    balancer.until_listed(&[]);
+
+    balancer.until_old_workers_exit();
+    let seconds = |text: &str, setting| -> Option<u32> {
+        text.split_once(setting)?.1.split_once('s')?.0.parse().ok()
+    };
+    let keep_alive = seconds(TEMPLATE, "timeout http-keep-alive ").expect("a timeout");
+    assert!(keep_alive < seconds(SERVICE_UNIT, "--drain ").expect("a drain"));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use super::{BALANCER_UNIT, arguments_of};
 use crate::process::{Ended, Running, run};
 
-const TEMPLATE: &str = include_str!("../../../../../deploy/haproxy/haproxy.cfg.in");
+pub(super) const TEMPLATE: &str = include_str!("../../../../../deploy/haproxy/haproxy.cfg.in");
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/haproxy/");
 
 pub(super) struct Balancer {
@@ -42,6 +42,7 @@ impl Balancer {
             ("bind :80", &*format!("bind {addr}")),
             ("user haproxy", "maxconn 64"),
             ("group haproxy", "nbthread 1"),
+            ("timeout client 30s", "timeout client 1h"),
             ("retries 2", "retries 0"),
             ("option redispatch 1", ""),
         ] {
