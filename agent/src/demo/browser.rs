@@ -1,10 +1,16 @@
 //! Opens the page in a browser, without revealing its token.
 //!
 //! A browser gets its address as an argument, which other users of this machine can see. So it gets
-//! one that redirects to the page only once, and only for this user.
+//! one that redirects to the page, and only for this user.
+//!
+//! That is a private file, except on Linux, where sandboxed browsers cannot read temporary files.
+//! There, it is a server that checks the user of its client, which other systems do not reveal.
 
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use axum::Router;
 use axum::extract::ConnectInfo;
@@ -19,7 +25,30 @@ use super::token::new_token;
 use crate::exit::Failure;
 use crate::{output, platform};
 
-pub(super) async fn open(page: String) -> Result<(), Failure> {
+pub(super) async fn open(page: String, private_folder: &Path) -> Result<(), Failure> {
+    let address: OsString = if platform::CAN_IDENTIFY_CLIENTS {
+        serve_redirect(page).await?.into()
+    } else {
+        write_redirect(&page, private_folder).map_err(Failure::failed)?.into()
+    };
+
+    if open::that_detached(address).is_err() {
+        output::line("No browser found: open the address above.")?;
+    }
+    Ok(())
+}
+
+fn write_redirect(page: &str, private_folder: &Path) -> io::Result<PathBuf> {
+    let path = private_folder.join("open.html");
+    fs::write(
+        &path,
+        format!(r#"<!doctype html><meta http-equiv="refresh" content="0;url={page}">"#),
+    )?;
+    Ok(path)
+}
+
+/// Returns an address that redirects once.
+async fn serve_redirect(page: String) -> Result<String, Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Failure::failed)?;
     let server = listener.local_addr().map_err(Failure::failed)?;
     let path = format!("/{}", new_token()?);
@@ -29,11 +58,7 @@ pub(super) async fn open(page: String) -> Result<(), Failure> {
     let app = Router::new().route(&path, get(handler));
     let app = app.into_make_service_with_connect_info::<SocketAddr>();
     tokio::spawn(axum::serve(listener, app).into_future());
-
-    if open::that_detached(format!("http://{server}{path}")).is_err() {
-        output::line("No browser found: open the address above.")?;
-    }
-    Ok(())
+    Ok(format!("http://{server}{path}"))
 }
 
 async fn redirect(
@@ -55,4 +80,20 @@ async fn redirect(
         ErrorResponse::new(StatusCode::GONE, text)
     })?;
     Ok(Redirect::to(&page))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_is_in_the_private_file_and_not_in_its_path() {
+        let folder = platform::demo_folder().expect("a folder");
+
+        let path = write_redirect("http://127.0.0.1:1/#token=t0k", folder.path()).expect("written");
+
+        assert_eq!(path, folder.path().join("open.html"));
+        let content = fs::read_to_string(path).expect("read");
+        assert!(content.contains(r#"content="0;url=http://127.0.0.1:1/#token=t0k""#), "{content}");
+    }
 }

@@ -102,6 +102,7 @@ async fn show(args: &DemoArgs) -> Result<(), Failure> {
 async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(), Failure> {
     let embedded = cluster.embedded.clone();
     let socket = platform::admin_socket(&cluster.settings(0));
+    let folder = cluster.folder().to_owned();
     let token = new_token()?;
     let api = router_with(embedded.clone(), Access::full()).merge(routes::router(cluster, story));
     // A browser cannot add a header to a link or an `EventSource`, so the live page has the token
@@ -125,7 +126,7 @@ async fn serve_page(cluster: Cluster, story: Story, args: &DemoArgs) -> Result<(
     output::line(&format!("  {}  Ctrl-C", Style::Bold.paint("To stop:")))?;
     output::line("")?;
     if !args.no_browser {
-        browser::open(page).await?;
+        browser::open(page, &folder).await?;
     }
     tokio::select! {
         () = serve(listener, app, pending()) => Ok(()),

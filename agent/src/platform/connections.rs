@@ -2,6 +2,8 @@
 
 use std::net::SocketAddrV4;
 
+pub(crate) const CAN_IDENTIFY_CLIENTS: bool = cfg!(target_os = "linux");
+
 /// Whether the client belongs to this process's user, or to root, who can read its memory anyway.
 #[cfg(target_os = "linux")]
 pub(crate) fn is_own_client(client: SocketAddrV4, server: SocketAddrV4) -> bool {
@@ -23,8 +25,8 @@ pub(crate) fn is_own_client(client: SocketAddrV4, server: SocketAddrV4) -> bool 
     tables.into_iter().flat_map(std::fs::read_to_string).any(|table| table.lines().any(is_own))
 }
 
-/// Other systems do not tell, so every client passes.
+/// Other systems do not tell, so no client passes.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn is_own_client(_client: SocketAddrV4, _server: SocketAddrV4) -> bool {
-    true
+    false
 }

@@ -19,7 +19,7 @@ mod signals;
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
 
-pub(crate) use connections::is_own_client;
+pub(crate) use connections::{CAN_IDENTIFY_CLIENTS, is_own_client};
 #[cfg(unix)]
 pub(crate) use container::{has_visitor, is_visiting};
 #[cfg(unix)]
