@@ -153,7 +153,7 @@ impl NodeState {
         self.entries.diff(&other.entries).all(|pair| {
             let ours = pair.before.filter(|entry| entry.is_readable());
             let theirs = pair.after.filter(|entry| entry.is_readable());
-            NodeState::is_reserved(pair.key.as_str()) || ours == theirs
+            is_hidden(pair.key.as_str(), "") || ours == theirs
         })
     }
 
@@ -270,7 +270,7 @@ impl NodeState {
 ///         "advertise_addrs": ["10.0.0.1:7280"],
 ///         "max_version": 6,
 ///         "last_gc_version": 0,
-///         "key_values": {                                 // those that are set
+///         "key_values": {                                 // those that are set, except broadcasts
 ///             "role": { "value": "indexer", "version": 4, "deadline": null },
 ///         },
 ///     }],

@@ -1,7 +1,7 @@
 //! Serde support for snapshots and node states.
 //!
-//! The serialized form has only the keys that an application can read: no tombstones, expired
-//! entries or reserved keys. Deserialization fills an `Unchecked*` struct, and then validates it.
+//! The serialized form has only the keys that a state lists: no tombstones, expired entries, reserved
+//! keys or broadcasts. Deserialization fills an `Unchecked*` struct, and then validates it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -11,19 +11,19 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
 
 use crate::id::{ChitchatId, Incarnation};
-use crate::log::{Bin, Key, MAX_ADDRS, SortedMap, VersionedValue};
+use crate::log::{Bin, Key, MAX_ADDRS, SortedMap, VersionedValue, is_hidden};
 use crate::snapshot::{ClusterStateSnapshot, NodeState, NodeStatus};
 
 type EntryMap = SortedMap<VersionedValue>;
 
-/// Serializes the entries that an application can read, as a map.
+/// Serializes the entries that a state lists, as a map.
 pub(super) fn key_values<S: Serializer>(
     entries: &EntryMap,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     // Collect first: some formats write the length of a map before its entries.
-    let readable: Vec<_> = NodeState::readable(entries, "").collect();
-    serializer.collect_map(readable)
+    let listed = NodeState::readable(entries, "").filter(|(key, _)| !is_hidden(key, ""));
+    serializer.collect_map(listed.collect::<Vec<_>>())
 }
 
 /// Serializes the states as a list rather than a map, because each contains its node id.

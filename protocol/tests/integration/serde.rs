@@ -33,7 +33,7 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<(usize, Step)>> {
-    let key = || prop_oneof![4 => "[a-c]", 1 => "\\PC{1,40}"];
+    let key = || prop_oneof![4 => "[a-c]", 1 => "\\PC{1,40}", 1 => "chitchat:broadcast/[ab]"];
     let ms = |range: std::ops::Range<u64>| range.prop_map(Duration::from_millis);
     let step = prop_oneof![
         8 => (key(), "\\PC{0,8}").prop_map(|(key, value)| Step::Set(key, value)),
@@ -206,6 +206,22 @@ fn a_snapshot_that_contradicts_itself_is_not_read() {
     assert!(error.contains("more than 8 addresses"), "{error}");
     let error = node(&|node| node["chitchat_id"]["node_id"] = json!("x".repeat(256)));
     assert!(error.contains("1 to 255 bytes"), "{error}");
+}
+
+#[test]
+fn the_keys_of_broadcasts_are_not_written_but_still_read() {
+    const KEY: &str = "chitchat:broadcast/sent/0";
+    let mut pair = Pair::new();
+    pair.take(0, Step::Set(KEY.into(), "text".into()));
+    pair.nodes[0].publish();
+
+    let mut json = serde_json::to_value(pair.nodes[0].snapshot()).unwrap();
+    let key_values = &mut json["node_states"][0]["key_values"];
+    assert_eq!(*key_values, json!({}));
+
+    key_values[KEY] = json!({ "value": "text", "version": 1, "deadline": null });
+    let stored: ClusterStateSnapshot = serde_json::from_value(json).unwrap();
+    assert_eq!(stored.self_state().unwrap().get(KEY), Some("text"));
 }
 
 #[test]
