@@ -18,7 +18,8 @@ impl ChitchatHandle {
     /// started, or this node has none, it waits six gossip intervals for a running member, or ten
     /// if a seed is silent. The nodes that can reach each other then bootstrap a new cluster. In a
     /// running cluster, a dead or unknown seed gets six intervals to reply, unless its port is
-    /// closed or there is no route to it.
+    /// closed or there is no route to it. If the cluster falls silent while this node joins, it waits
+    /// a minute, and then syncs with the nodes that it can still reach.
     ///
     /// This waits indefinitely if no seed replies, unless this node is a seed itself and the ports
     /// of all others are closed. It also waits while the state of a live node exceeds this node's
