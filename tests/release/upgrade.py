@@ -4,7 +4,6 @@ After each step, every node writes and deletes, and all must hold exactly the sa
 values cross in both directions, in joins and as writes, and each build relays what the other one
 has signed. The commands of each build talk to the agents of the other. Each build must find the
 keys that the other one has stored, and the broadcasts in its file of `watch --remember`.
-A rollback runs the commands of the manual, which restore the keys from before the upgrade.
 
 The other nodes keep writing while one restarts. The first to be upgraded has only released seeds,
 and the first to be rolled back only upgraded ones. No node may be marked dead, or log a warning.
@@ -16,8 +15,6 @@ import argparse
 import base64
 import json
 import random
-import re
-import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +23,6 @@ from pathlib import Path
 
 from agents import Cluster, temporary_cluster, until
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/compatibility.md"
 NAMES = ("a", "b", "c")
 # Bytes of the large value, near the limit of each transport.
 LARGE = {"quic": 900_000, "auto": 900_000, "tcp-tls": 900_000, "tcp": 900_000, "udp": 50_000}
@@ -88,13 +84,6 @@ def check_logs(cluster: Cluster) -> None:
                 raise RuntimeError(f"{name} has logged over {cluster.transport}: {line}")
 
 
-def restore_old_format(state: Path) -> None:
-    [commands] = re.findall(r"```sh\n([^`]*format-1[^`]*)```", MANUAL.read_text())
-    subprocess.run(["sh", "-ec", commands], cwd=state, check=True)
-    # Unlike real nodes, these get another port at each start, so the old peers are gone.
-    (state / "peers.json").unlink(missing_ok=True)
-
-
 def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
     with temporary_cluster(transport) as cluster:
         cluster.issue(released, *NAMES)
@@ -104,17 +93,10 @@ def upgrade_and_back(released: Path, current: Path, transport: str) -> None:
         clients = dict.fromkeys(NAMES, current)
         write_and_compare(cluster, clients, 0)
         steps = [(name, build) for build in (current, released) for name in NAMES]
-        before_upgrade: dict[str, dict[str, str]] = {}
         for step, (name, build) in enumerate(steps, 1):
             keys = cluster.live_keys(name)[name]
-            before_upgrade.setdefault(name, keys)
-            state = cluster.folder / f"{name}.state"
             with writing(cluster, [other for other in NAMES if other != name]):
                 cluster.stop(name)
-                # Nothing was imported if both builds have the same format.
-                if build == released and (state / "format-1").exists():
-                    restore_old_format(state)
-                    keys = before_upgrade[name]
                 cluster.start(build, name, *flags[name])
                 until(f"{name} has joined", lambda: is_complete(cluster))
             if cluster.live_keys(name)[name] != keys:

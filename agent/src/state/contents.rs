@@ -104,9 +104,6 @@ pub(super) fn prepare(
         rows.retain(|row| row.is_current(configured) && !is_rejected(row));
         database::write_replacement(folder, rows)?;
     }
-    if claim.has_format_1() {
-        format_1::archive_owner(folder)?;
-    }
     if claim.named() != Some(own) || claim.has_format_1() {
         own.write(folder)?;
     }

@@ -77,7 +77,7 @@ pub(super) fn write_json(folder: &Path, name: &str, data: &impl Serialize) -> io
 }
 
 /// Replaces a file atomically, and waits for the disk.
-pub(super) fn replace(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+fn replace(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let draft = folder.join(format!("{name}.tmp"));
     let mut file = private_file().truncate(true).open(&draft)?;
     file.write_all(content)?;

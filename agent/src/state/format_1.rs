@@ -2,15 +2,15 @@
 //!
 //! `key-HASH.json` has a value, `deleted-HASH.json` the deletion of a configured key, and
 //! `peers.json` the peers. A journal lists the staged files of a batch that still has to be completed.
-//! The import keeps all of them in a subdirectory, from which an operator can roll back.
-//! The files of a key stay there until the key changes.
+//! The import moves them into a subdirectory, the *archive*, which is removed once the database is in
+//! place. That takes two steps because old files next to a database are imported again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::files::{self, Json, unless_missing};
 use super::owner;
@@ -37,13 +37,9 @@ pub(super) fn is_part(name: &str) -> bool {
 }
 
 fn is_record(name: &str) -> bool {
-    record_hash(name).is_some()
-}
-
-fn record_hash(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("key-").or_else(|| name.strip_prefix("deleted-"));
-    let hash = rest?.strip_suffix(".json")?;
-    (hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hash)
+    let hash = rest.and_then(|rest| rest.strip_suffix(".json"));
+    hash.is_some_and(|hash| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn is_journal(name: &str) -> bool {
@@ -110,18 +106,11 @@ fn read_file<T: DeserializeOwned>(path: &Path, damage: &mut Vec<String>) -> io::
     Ok(None)
 }
 
-/// Makes room for the archive. Files of an earlier import must not return with a rollback.
+/// Makes room for the archive. Files of an earlier import must not be overwritten.
 pub(super) fn clear_archive(folder: &Path) -> io::Result<()> {
     let archive = folder.join(ARCHIVE);
     let has_earlier_import = files::names(&archive)?.iter().any(|name| is_part(name));
     if has_earlier_import { files::set_aside(&archive) } else { Ok(()) }
-}
-
-/// Copies the file that names the owner, before it gets the new format.
-pub(super) fn archive_owner(folder: &Path) -> io::Result<()> {
-    let archive = folder.join(ARCHIVE);
-    files::create_folder(&archive)?;
-    files::replace(&archive, owner::FILE, &fs::read(folder.join(owner::FILE))?)
 }
 
 /// Moves the remaining files into the archive.
@@ -139,57 +128,60 @@ pub(super) fn archive(folder: &Path) -> io::Result<()> {
     files::sync(&archive)?;
     files::sync(folder)?;
 
-    tracing::info!(
-        ?archive,
-        "stored keys and peers imported; the old files are kept for a rollback"
-    );
+    tracing::info!("stored keys and peers imported");
     Ok(())
 }
 
-/// The files in the archive that contain keys.
-#[derive(Default)]
-pub(super) struct Archive {
-    /// By the [hash](files::hash) of their key.
-    current: HashMap<String, Vec<PathBuf>>,
-    /// Those that are still to be deleted.
-    outdated: Vec<PathBuf>,
+/// Deletes the archived files that the database has replaced. The others may be the only copy of a
+/// key, and are set aside. The rows must be on the disk.
+///
+/// No write depends on this, so a file that cannot be read or deleted is set aside too.
+pub(super) fn remove_archive(folder: &Path, has_row: impl Fn(&str) -> bool) {
+    let archive = folder.join(ARCHIVE);
+    if !archive.exists() {
+        return;
+    }
+
+    let mut kept = Vec::new();
+    for name in files::names(&archive).unwrap_or_default() {
+        let path = archive.join(&name);
+        let is_deleted = is_replaced(&name, &path, &has_row) && fs::remove_file(&path).is_ok();
+        if !is_deleted {
+            kept.push(name);
+        }
+    }
+
+    // A journal only says which of the other files count.
+    if kept.iter().all(|name| is_journal(name) && parse::<Journal>(&archive.join(name)).is_some()) {
+        for name in kept {
+            let _ = fs::remove_file(archive.join(name));
+        }
+    }
+
+    if fs::remove_dir(&archive).is_err() {
+        set_remainder_aside(&archive);
+    }
 }
 
-impl Archive {
-    /// Finds the files, of which there are usually none.
-    pub(super) fn load(&mut self, folder: &Path) -> io::Result<()> {
-        self.current.clear();
-        for (name, path) in find(&[folder.join(ARCHIVE)])? {
-            let hash = match record_hash(&name) {
-                Some(hash) => Some(hash.to_owned()),
-                // The name of a staged file does not reveal its key.
-                None => read_file::<Record>(&path, &mut Vec::new())?
-                    .map(|record| files::hash(record.key.as_bytes())),
-            };
-            if let Some(hash) = hash {
-                self.current.entry(hash).or_default().push(path);
-            }
-        }
-        Ok(())
+fn is_replaced(name: &str, path: &Path, has_row: impl Fn(&str) -> bool) -> bool {
+    match name {
+        // These have no keys, and the agent keeps its own record of both up to date.
+        PEERS | owner::FILE => parse::<IgnoredAny>(path).is_some(),
+        _ => is_part(name) && parse::<Record>(path).is_some_and(|record| has_row(&record.key)),
     }
+}
 
-    /// Deletes the files of keys that have changed, so that their former values are gone.
-    pub(super) fn remove<'a>(&mut self, keys: impl Iterator<Item = &'a str>) {
-        if self.current.is_empty() {
-            return;
-        }
+fn parse<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    read_file(path, &mut Vec::new()).ok()?
+}
 
-        let paths = keys.filter_map(|key| self.current.remove(&files::hash(key.as_bytes())));
-        self.outdated.extend(paths.flatten());
-        // The next checkpoint tries again.
-        let _ = self.finish_removals();
-    }
-
-    pub(super) fn finish_removals(&mut self) -> io::Result<()> {
-        while let Some(path) = self.outdated.last() {
-            unless_missing(fs::remove_file(path))?;
-            self.outdated.pop();
-        }
-        Ok(())
-    }
+fn set_remainder_aside(archive: &Path) {
+    let moved = files::aside_name(archive).and_then(|to| fs::rename(archive, &to).map(|()| to));
+    // After a failure, the next start tries again.
+    let directory = moved.as_deref().unwrap_or(archive);
+    tracing::warn!(
+        ?directory,
+        "old state files set aside, because they may have keys that the database lacks; set the \
+         keys that you still need, and delete the directory"
+    );
 }

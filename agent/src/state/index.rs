@@ -62,6 +62,10 @@ impl Index {
         }
     }
 
+    pub(super) fn has_row(&self, key: &str) -> bool {
+        self.stored.contains_key(key) || self.expiring.has_row(key)
+    }
+
     /// Returns the keys whose rows the configuration has outdated.
     pub(super) fn outdated(&self) -> Vec<String> {
         let outdated = self.stored.iter().filter(|(_, stored)| **stored == Stored::Outdated);

@@ -107,16 +107,6 @@ pub(super) enum Edit {
 }
 
 impl Edit {
-    /// Returns its key, if it changes the row of [`Kind::Key`] that `previous` has for that.
-    pub(super) fn changed_key(&self, previous: &BTreeMap<&str, Row>) -> Option<&str> {
-        let (key, row) = match self {
-            Edit::Put(row) if row.kind == Kind::Key => (&*row.key, Some(row)),
-            Edit::Remove(Kind::Key, key) => (&**key, None),
-            _ => return None,
-        };
-        (previous.get(key) != row).then_some(key)
-    }
-
     pub(super) fn adds_value(&self) -> bool {
         self.added_len().is_some()
     }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::contents::{self, Contents};
 use super::database::{self, Database, Stamp};
 use super::directory::{Directory, Location};
-use super::format_1::Archive;
+use super::format_1;
 use super::index::{Index, Stored};
 use super::owner::{Claim, Owner};
 use super::reserve::{self, Share};
@@ -46,7 +46,6 @@ struct Disk {
     rejected: BTreeSet<String>,
     /// The database that the start has read, whose rows need not be read again.
     known: Option<Stamp>,
-    archive: Archive,
     /// Undoes writes that the node has refused. It is only left here if that has failed.
     undo: Vec<Edit>,
 }
@@ -78,7 +77,6 @@ impl Store {
             is_owner_written: false,
             rejected: BTreeSet::new(),
             known: clean,
-            archive: Archive::default(),
             undo: Vec::new(),
         };
         let (has_written, has_expiring) = (Notify::new(), Notify::new());
@@ -179,7 +177,7 @@ impl Store {
         if disk.directory.is_none() || disk.is_declined {
             return Ok(());
         }
-        self.with_database(&mut disk, Database::tidy).and(disk.archive.finish_removals())
+        self.with_database(&mut disk, Database::tidy)
     }
 
     /// Makes a write that no client has asked for. With a default directory, its failure is no fault.
@@ -249,20 +247,18 @@ impl Store {
             }
             Database::open(&folder)
         })?;
-        disk.rejected.clear();
-        disk.archive.load(&folder).or_else(|error| match error.kind() {
-            // Its files could not be deleted either.
-            io::ErrorKind::PermissionDenied => Ok(()),
-            _ => Err(error),
-        })?;
+        let rejected = std::mem::take(&mut disk.rejected);
 
         let outdated = lock(&self.index).outdated();
-        let removals = outdated.iter().map(|key| Edit::Remove(Kind::Key, key.clone()));
+        let removals = outdated.into_iter().map(|key| Edit::Remove(Kind::Key, key));
         // A killed agent may have left a commit that is not on the disk yet.
         let edits = Vec::from_iter(removals.chain([Edit::Touch]));
         database.commit(&edits)?;
+
+        // This precedes all changes, after which a deleted key would look like one that was lost.
+        let has_row = |key: &str| lock(&self.index).has_row(key) && !rejected.contains(key);
+        format_1::remove_archive(&folder, has_row);
         lock(&self.index).record_edits(&edits);
-        disk.archive.remove(outdated.iter().map(String::as_str));
         (disk.is_declined, disk.is_owner_written) = (false, true);
 
         // No write depends on the reserve, and the next checkpoint tries again.
@@ -308,8 +304,6 @@ impl Store {
         let mut index = lock(&self.index);
         if !accepted.contains(&false) {
             index.record_edits(&edits);
-            drop(index);
-            disk.archive.remove(edits.iter().filter_map(|edit| edit.changed_key(&previous)));
             return Ok(());
         }
 
@@ -325,7 +319,6 @@ impl Store {
         // Until the undo has succeeded, no change of these keys may skip the disk.
         index.stored.extend(keys.iter().map(|&key| (key.to_owned(), Stored::Outdated)));
         drop(index);
-        disk.archive.remove(disk.undo.iter().filter_map(|edit| edit.changed_key(&previous)));
         self.with_database(disk, |_| Ok(()))
     }
 }

@@ -48,7 +48,7 @@ impl Traced {
 
         let trace = NamedTempFile::new().expect("a file");
         let mut strace = Command::new("strace");
-        strace.args(["-Dfy", "--seccomp-bpf", "-etrace=/^(fsync|fdatasync|rename)"]);
+        strace.args(["-Dfy", "--seccomp-bpf", "-etrace=/^(fsync|fdatasync|rename|unlink)"]);
         strace.arg("-o").arg(trace.path()).args(strace_args);
         Some(Traced { agent: start_through(&mut strace, state, args), trace })
     }
@@ -59,7 +59,12 @@ impl Traced {
         let parse = |line: &str| {
             let (name, arguments) = line.split_once('(')?;
             let file = arguments.rsplit_once('/')?.1.split(['"', '>']).next()?;
-            Some(format!("{} {file}", if name.contains("sync") { "sync" } else { "rename to" }))
+            let verb = match name {
+                _ if name.contains("sync") => "sync",
+                _ if name.contains("unlink") => "delete",
+                _ => "rename to",
+            };
+            Some(format!("{verb} {file}"))
         };
         fs::read_to_string(&self.trace).expect("a trace").lines().filter_map(parse).collect()
     }
@@ -134,13 +139,14 @@ fn the_import_is_on_disk_before_the_old_files_move() {
         "sync state.db.tmp",
         "rename to state.db.new",
         &sync_directory,
-        "sync format-1",
         "rename to owner.json",
         &sync_directory,
         "rename to peers.json",
         "sync format-1",
         "rename to state.db",
         &sync_directory,
+        "sync state.db-wal",
+        "delete peers.json",
     ]);
 }
 

@@ -25,7 +25,7 @@ use crate::storage::stored::{CONFIGURED, copy_of, keys_of_sample};
 const CONCURRENT_RUNS: usize = 8;
 
 /// Returns once the agent serves its socket, or has exited.
-fn start(command: &mut Command) -> (Process, ChildStderr) {
+pub(crate) fn start(command: &mut Command) -> (Process, ChildStderr) {
     let (process, out, log) = Process::start(command);
     finishes("the start", || BufReader::new(out).lines().next());
     (process, log)

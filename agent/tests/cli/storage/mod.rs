@@ -1,5 +1,6 @@
 //! The state directory.
 
+mod archive;
 mod default_state;
 mod durability;
 mod expiring;

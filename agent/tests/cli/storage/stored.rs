@@ -1,6 +1,5 @@
 //! Files that released agents have written. `agent/tests/stored/README.md` describes them.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +12,7 @@ use crate::agent::Agent;
 use crate::process::{chitchat, run};
 use crate::storage::faults::start_on_full_disk;
 use crate::storage::kills::send;
-use crate::storage::state::{files, has_text, start, write_format_1};
+use crate::storage::state::{has_text, start, write_format_1};
 use crate::watching::remember::{ScriptedAgent, version};
 
 /// The keys with which the agents of the samples since 0.2.0 were started.
@@ -57,7 +56,7 @@ pub(crate) fn keys_of_sample() -> Value {
 }
 
 #[track_caller]
-fn assert_is_whole(agent: &Agent) {
+pub(crate) fn assert_is_whole(agent: &Agent) {
     assert_eq!(agent.keys_of("a"), keys_of_sample());
     assert!(agent.get("/v1/seeds").contains("[2001:db8::2]:7280"));
 }
@@ -80,44 +79,6 @@ fn later_state_directories_open_whole_even_on_a_full_disk() {
         drop(former);
         assert_is_whole(&start(state.path(), &CONFIGURED));
     }
-}
-
-#[test]
-fn the_import_keeps_the_old_files_and_they_win_once_they_are_moved_back() {
-    let state = copy_of("0.2.0/state");
-    let mut original = files(state.path());
-    original.retain(|path, _| path.parent() == Some(state.path()));
-    start(state.path(), &CONFIGURED).run(&["set", "drain=yes", "later=1"]).success();
-
-    let mut moved_back = std::collections::BTreeMap::new();
-    for (path, content) in files(&state.path().join("format-1")) {
-        let target = state.path().join(path.file_name().expect("a name"));
-        fs::rename(path, &target).expect("moved");
-        moved_back.insert(target, content);
-    }
-    assert!(moved_back == original);
-
-    assert_is_whole(&start(state.path(), &CONFIGURED));
-}
-
-#[test]
-fn the_old_files_of_a_key_are_deleted_when_it_changes() {
-    let state = copy_of("0.2.0/state");
-    let agent = start(state.path(), &CONFIGURED);
-    let archived_keys = || {
-        let files = files(&state.path().join("format-1")).into_values();
-        let files = files.map(|it| serde_json::from_slice::<Value>(&it).expect("JSON"));
-        BTreeSet::from_iter(files.filter_map(|it| Some(it["data"]["key"].as_str()?.to_owned())))
-    };
-    agent.run(&["set", "later", "1"]).success();
-    let mut expected = archived_keys();
-
-    // The batch of `one` and `two` is unfinished, and `tier` is deleted.
-    agent.run(&["set", "one=newer", "tier=db", "--delete=two", "--delete=drain"]).success();
-    agent.run(&["set", "role", "brief", "--ttl=10s"]).success();
-
-    assert!(["one", "two", "tier", "drain", "role"].iter().all(|key| expected.remove(*key)));
-    assert_eq!(archived_keys(), expected);
 }
 
 #[test]
