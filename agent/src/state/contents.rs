@@ -104,10 +104,9 @@ pub(super) fn prepare(
         rows.retain(|row| row.is_current(configured) && !is_rejected(row));
         database::write_replacement(folder, rows)?;
     }
-    if claim.named() != Some(own) || claim.has_format_1() {
-        own.write(folder)?;
-    }
     if needs_replacement {
+        // An import counts from here on.
+        own.write(folder)?;
         format_1::archive(folder)?;
         database::install_replacement(folder)?;
     }

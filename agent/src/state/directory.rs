@@ -134,7 +134,7 @@ impl Directory {
 
     /// Completes what the start has left out because it needs a working disk.
     pub(super) fn prepare(&mut self) -> io::Result<()> {
-        files::probe(&self.path)?;
+        files::unless_full(files::probe(&self.path))?;
         if self.lock_file.is_none() {
             self.lock_file = Some(locked(open_lock_file(&self.path)?)?);
         }

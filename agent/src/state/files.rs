@@ -119,6 +119,17 @@ pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
     }
 }
 
+/// Whether more room could make a difference.
+pub(super) fn lacks_room<T>(outcome: &io::Result<T>) -> bool {
+    let is_full = |kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+    outcome.as_ref().is_err_and(|error| is_full(error.kind()))
+}
+
+/// Returns whether a step has succeeded that must not keep deletions from making room.
+pub(super) fn unless_full(outcome: io::Result<()>) -> io::Result<bool> {
+    if lacks_room(&outcome) { Ok(false) } else { outcome.map(|()| true) }
+}
+
 /// Unlike [`Path::exists`], this does not mistake a failing disk for a missing file.
 pub(super) fn exists(path: &Path) -> io::Result<bool> {
     match path.try_exists() {

@@ -15,7 +15,6 @@ mod index;
 mod initial_keys;
 mod owner;
 mod peers;
-mod reserve;
 mod row;
 mod store;
 mod upkeep;

@@ -103,6 +103,14 @@ impl Owner {
         files::write_json(folder, FILE, self)
     }
 
+    /// Like [`write`](Self::write), but leaves the disk alone if the directory already names it.
+    pub(super) fn update(&self, folder: &Path) -> io::Result<()> {
+        match files::read_json::<Owner>(&folder.join(FILE))? {
+            Json::Whole { data, .. } if data == *self => Ok(()),
+            _ => self.write(folder),
+        }
+    }
+
     /// Finds the owner under which this node's files were set aside.
     fn find_former(&self, folder: &Path) -> io::Result<Option<Owner>> {
         let mut names = files::names(folder)?;

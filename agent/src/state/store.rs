@@ -14,10 +14,10 @@ use tokio::sync::Notify;
 use super::contents::{self, Contents};
 use super::database::{self, Database, Stamp};
 use super::directory::{Directory, Location};
+use super::files::{self, lacks_room};
 use super::format_1;
 use super::index::{Index, Stored};
 use super::owner::{Claim, Owner};
-use super::reserve::{self, Share};
 use super::row::{Edit, Expiry, KeyValues, Kind, Row};
 
 /// A key and its new value in the configuration. `None` if it was removed there.
@@ -114,7 +114,7 @@ impl Store {
 
         // An open database hides that no file can be created.
         let folder = self.location.shown();
-        let created = if touched.is_ok() { super::files::probe(folder) } else { Ok(()) };
+        let created = if touched.is_ok() { files::probe(folder) } else { Ok(()) };
         let folder_fault = created.as_ref().err().map(|error| self.location.describe(error));
 
         let outcome = self.record_fault(touched.and(created));
@@ -151,7 +151,7 @@ impl Store {
         while !rest.is_empty() {
             let (first, later) = rest.split_at(max_count.min(rest.len()));
             let written = self.write_in_background(&mut disk, first);
-            if reserve::lacks_room(&written) && first.len() > 1 {
+            if lacks_room(&written) && first.len() > 1 {
                 max_count = first.len() / 2;
                 continue;
             }
@@ -177,7 +177,17 @@ impl Store {
         if disk.directory.is_none() || disk.is_declined {
             return Ok(());
         }
-        self.with_database(&mut disk, Database::tidy)
+        self.with_database(&mut disk, Database::tidy)?;
+
+        // The log is empty now, so a new connection cannot recover a failed commit.
+        let lacks_index = |disk: &Disk| disk.database.as_ref().is_some_and(|it| it.lacks_index);
+        if lacks_index(&disk) {
+            disk.database = None;
+            disk.database = Some(Database::open(self.location.shown())?);
+        }
+
+        let is_complete = disk.is_owner_written && !lacks_index(&disk);
+        if is_complete { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
     /// Makes a write that no client has asked for. With a default directory, its failure is no fault.
@@ -232,22 +242,14 @@ impl Store {
         let folder = directory.path.clone();
 
         let (configured, known) = (lock(&self.index).configured.clone(), disk.known.take());
-        let database = reserve::lend_if_needed(&folder, Share::All, || {
-            directory.prepare()?;
-            let rows = contents::prepare(
-                &folder,
-                &disk.owner,
-                &configured,
-                &disk.rejected,
-                known.as_ref(),
-            )?;
-            if let Some(rows) = rows {
-                lock(&self.index).reset(&rows);
-                self.has_expiring.notify_one();
-            }
-            Database::open(&folder)
-        })?;
-        let rejected = std::mem::take(&mut disk.rejected);
+        directory.prepare()?;
+        let rows =
+            contents::prepare(&folder, &disk.owner, &configured, &disk.rejected, known.as_ref())?;
+        if let Some(rows) = rows {
+            lock(&self.index).reset(&rows);
+            self.has_expiring.notify_one();
+        }
+        let database = Database::open(&folder)?;
 
         let outdated = lock(&self.index).outdated();
         let removals = outdated.into_iter().map(|key| Edit::Remove(Kind::Key, key));
@@ -256,22 +258,22 @@ impl Store {
         database.commit(&edits)?;
 
         // This precedes all changes, after which a deleted key would look like one that was lost.
-        let has_row = |key: &str| lock(&self.index).has_row(key) && !rejected.contains(key);
+        let has_row = |key: &str| lock(&self.index).has_row(key) && !disk.rejected.contains(key);
         format_1::remove_archive(&folder, has_row);
+        disk.rejected.clear();
         lock(&self.index).record_edits(&edits);
-        (disk.is_declined, disk.is_owner_written) = (false, true);
+        (disk.is_declined, disk.is_owner_written) = (false, false);
 
-        // No write depends on the reserve, and the next checkpoint tries again.
-        let _ = reserve::fill(&folder);
+        // No write depends on this, and `tidy` tries again.
+        let _ = database.reserve();
         Ok(database)
     }
 
     /// Makes the writes that are still due.
     fn catch_up(&self, disk: &mut Disk, database: &Database) -> io::Result<()> {
         if let Some(directory) = disk.directory.as_ref().filter(|_| !disk.is_owner_written) {
-            let folder = &directory.path;
-            reserve::lend_if_needed(folder, Share::All, || disk.owner.write(folder))?;
-            disk.is_owner_written = true;
+            // The directory is this node's even if it still has the former seeds and CAs.
+            disk.is_owner_written = files::unless_full(disk.owner.update(&directory.path))?;
         }
 
         if !disk.undo.is_empty() {

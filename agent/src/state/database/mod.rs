@@ -3,6 +3,7 @@
 //! While a [`Database`] is open, this process must not open its file again, because closing any
 //! descriptor of a file releases all of the process's locks on it.
 
+mod log;
 mod read;
 mod replace;
 mod space;
@@ -22,7 +23,6 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 pub(super) use self::read::{Scan, Stamp, read};
 pub(super) use self::replace::{install_replacement, make_movable, set_aside, write_replacement};
 pub(super) use self::write::Database;
-use super::files::{unless_missing, with_suffix};
 use super::row::{Expiry, Kind, Row};
 
 pub(super) const FILE: &str = "state.db";
@@ -31,7 +31,6 @@ const DRAFT: &str = "state.db.tmp";
 /// The suffixes of the write-ahead log and of its index.
 const LOG: &str = "-wal";
 const LOG_INDEX: &str = "-shm";
-const LOG_HEADER_LEN: u64 = 32;
 
 const SCHEMA: &str = "CREATE TABLE entries (kind TEXT NOT NULL, key TEXT NOT NULL, value TEXT, \
     configured TEXT, stored_at_ms INTEGER, ttl_ms INTEGER, checksum BLOB NOT NULL, \
@@ -71,11 +70,6 @@ fn convert(error: rusqlite::Error) -> io::Error {
         Some(_) => ErrorKind::Other,
     };
     io::Error::new(kind, error.to_string())
-}
-
-fn has_logged_commits(file: &Path) -> io::Result<bool> {
-    let log = unless_missing(with_suffix(file, LOG).metadata())?;
-    Ok(log.is_some_and(|log| log.len() > LOG_HEADER_LEN))
 }
 
 fn connect(file: &Path, parameter: &str, flags: OpenFlags) -> io::Result<Connection> {

@@ -1,16 +1,14 @@
 //! Reads the rows of a database that may be damaged.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read as _, Seek as _};
+use std::io::{self, ErrorKind, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
 use rusqlite::{Connection, OpenFlags};
 
-use super::{
-    LOG, LOG_HEADER_LEN, SELECT, SETTINGS, connect, convert, decode, has_logged_commits, is_damage,
-};
+use super::{LOG, SELECT, SETTINGS, connect, convert, decode, is_damage, log};
 use crate::state::files::{self, unless_missing, with_suffix};
 use crate::state::row::Row;
 
@@ -43,10 +41,7 @@ impl Stamp {
     pub(in crate::state) fn of(file: &Path) -> io::Result<Option<Stamp>> {
         let Some(found) = unless_missing(file.metadata())? else { return Ok(None) };
 
-        let mut log_header = Vec::new();
-        if let Some(log) = open_plain(&with_suffix(file, LOG))? {
-            log.take(LOG_HEADER_LEN).read_to_end(&mut log_header)?;
-        }
+        let log_header = log::header(file)?;
         let (inode, len, modified) = (found.ino(), found.len(), found.modified()?);
         Ok(Some(Stamp { inode, len, modified, log_header }))
     }
@@ -113,10 +108,10 @@ fn read_plain(path: &Path, mut handle: &File) -> io::Result<()> {
 
 /// Even a read-only connection would create the log and its index, which fails on a full disk.
 fn connect_read_only(file: &Path) -> io::Result<Connection> {
-    let (parameter, locking_mode) = match has_logged_commits(file)? {
-        false => ("immutable=1", "NORMAL"),
+    let (parameter, locking_mode) = match log::is_empty(file)? {
+        true => ("immutable=1", "NORMAL"),
         // This keeps the index of the log in memory.
-        true => ("vfs=unix-none", "EXCLUSIVE"),
+        false => ("vfs=unix-none", "EXCLUSIVE"),
     };
 
     let connection = connect(file, parameter, OpenFlags::SQLITE_OPEN_READ_ONLY)?;

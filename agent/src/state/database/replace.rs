@@ -10,7 +10,7 @@ use rusqlite::OpenFlags;
 
 use super::{
     DRAFT, Database, ERASED, FILE, LOG, LOG_INDEX, REPLACEMENT, SCHEMA, SETTINGS, connect, convert,
-    has_logged_commits, is_damage, put, read,
+    is_damage, log, put, read,
 };
 use crate::state::files::{self, VERSION, unless_missing, with_suffix};
 use crate::state::row::Row;
@@ -65,7 +65,7 @@ pub(in crate::state) fn set_aside(file: &Path) -> io::Result<()> {
 /// Empties the log, so that the files can be moved one by one.
 pub(in crate::state) fn make_movable(folder: &Path) -> io::Result<()> {
     let file = folder.join(FILE);
-    if !files::exists(&file)? || !has_logged_commits(&file)? {
+    if !files::exists(&file)? || log::is_empty(&file)? {
         return Ok(());
     }
     match Database::open(folder).and_then(|database| database.checkpoint()) {

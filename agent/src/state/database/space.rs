@@ -3,26 +3,62 @@
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 
+use super::log::RESERVED_LEN;
 use super::{Database, ERASED, convert};
-use crate::state::reserve::{self, Share};
+use crate::state::files::lacks_room;
+
+/// The free pages that are kept for deletions, because that of a configured key adds a row.
+const SPARE_PAGES: u64 = 4;
 
 static ZEROS: [u8; 16 << 10] = [0; _];
 
 impl Database {
-    /// Empties the log, restores the reserve, and erases any former values. Repeat it if it fails.
+    /// Erases any former values, reserves room, and empties the log. Repeat it if it fails.
     pub(in crate::state) fn tidy(&self) -> io::Result<()> {
-        self.checkpoint()?;
-        let filled = reserve::fill(&self.folder);
-        if self.pragma("PRAGMA application_id")? != ERASED {
-            self.compact()?;
-        }
-        filled
+        let is_erased = self.pragma("PRAGMA application_id")? == ERASED;
+        let erased = if is_erased { Ok(()) } else { self.compact() };
+        let reserved = self.reserve();
+        self.checkpoint().and(erased).and(reserved)
     }
 
-    /// Returns the log and the free pages to the file system.
+    /// Allocates the room that deletions need on a full disk.
+    pub(in crate::state) fn reserve(&self) -> io::Result<()> {
+        self.reserve_log().and_then(|()| self.reserve_pages())
+    }
+
+    fn reserve_pages(&self) -> io::Result<()> {
+        if self.free_pages()? >= SPARE_PAGES {
+            return Ok(());
+        }
+        self.transact(|| self.keep_spare_pages(SPARE_PAGES))
+    }
+
+    /// Adds free pages within the current transaction, if it has left too few of the `previous` ones.
+    pub(super) fn keep_spare_pages(&self, previous: u64) -> io::Result<()> {
+        if self.free_pages()? >= previous.min(SPARE_PAGES) {
+            return Ok(());
+        }
+
+        // The root of the table is one of them.
+        let len = (SPARE_PAGES - 1) * self.page_size;
+        let sql = format!("CREATE TABLE scratch AS SELECT zeroblob({len}); DROP TABLE scratch");
+        self.connection.execute_batch(&sql).map_err(convert)
+    }
+
+    pub(super) fn free_pages(&self) -> io::Result<u64> {
+        self.pragma("PRAGMA freelist_count")
+    }
+
+    /// Empties the log, and returns the free pages to the file system if the log can gain from that.
     pub(super) fn make_room(&self) -> io::Result<()> {
-        self.checkpoint()?;
-        if self.pragma("PRAGMA freelist_count")? > 0 { self.compact() } else { Ok(()) }
+        let emptied = self.checkpoint().and_then(|()| self.touch());
+        if lacks_room(&emptied) {
+            // With copy-on-write, even overwriting needs free blocks.
+            return self.release_log();
+        }
+        emptied?;
+
+        if self.free_pages()? > 2 * SPARE_PAGES { self.compact() } else { Ok(()) }
     }
 
     /// Extends the file to the size that the current transaction gives the database.
@@ -59,21 +95,21 @@ impl Database {
 
     /// Rewrites the database without its unused space. That goes through the log, like any commit.
     fn compact(&self) -> io::Result<()> {
-        let used =
-            self.size()?.saturating_sub(self.pragma("PRAGMA freelist_count")? * self.page_size);
+        self.checkpoint()?;
+
+        let used = self.size()?.saturating_sub(self.free_pages()? * self.page_size);
         let volume = rustix::fs::fstatvfs(&self.handle)?;
-        let room =
-            volume.f_bavail.saturating_mul(volume.f_frsize).saturating_add(Share::Half.bytes());
+        let room = volume.f_bavail.saturating_mul(volume.f_frsize).saturating_add(RESERVED_LEN);
         // An attempt would fill the disk for other programs, too.
         if room < used + used / 4 {
             return Err(ErrorKind::StorageFull.into());
         }
 
-        reserve::lend_if_needed(&self.folder, Share::Half, || {
-            let compacted = self.connection.execute_batch("VACUUM").map_err(convert);
-            let compacted = compacted.and_then(|()| self.set_erased(true));
-            compacted.and(self.checkpoint())
-        })
+        let compacted = self.connection.execute_batch("VACUUM").map_err(convert);
+        let compacted = compacted.and_then(|()| self.set_erased(true));
+        // The blocks that the checkpoint frees may not be available again.
+        let compacted = compacted.and_then(|()| self.reserve_pages());
+        compacted.and(self.checkpoint())
     }
 
     /// In bytes, including what is only in the log.

@@ -1,59 +1,57 @@
 //! The connection through which the agent changes the database.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
+use rusqlite::{Connection, OpenFlags, OptionalExtension as _, Transaction, TransactionBehavior};
 
 use super::read::{Scan, read, scan_into, scan_twice_if_damaged};
-use super::{FILE, SELECT, SETTINGS, connect, convert, decode, put};
-use crate::state::files::{self, VERSION};
-use crate::state::reserve::{self, Share, lacks_room};
+use super::{FILE, LOG, SELECT, SETTINGS, connect, convert, decode, put};
+use crate::state::files::{self, VERSION, lacks_room, with_suffix};
 use crate::state::row::{Edit, Kind, Row};
 
 /// How long a commit waits for another program that writes.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The suffix of a file with which 0.4.0 reserved room. It has no data.
+const FORMER_RESERVE: &str = ".reserve";
 
 /// A connection for writing. Hold the lock of the directory while it exists.
 pub(in crate::state) struct Database {
     pub(super) connection: Connection,
     /// It follows `connection`, so that it is closed after that.
     pub(super) handle: File,
-    pub(super) folder: PathBuf,
+    pub(super) log: File,
     pub(super) page_size: u64,
-    file: PathBuf,
+    pub(super) file: PathBuf,
+    /// The disk had no room for the index of the log, without which other programs are locked out.
+    pub(in crate::state) lacks_index: bool,
     inode: u64,
-}
-
-/// What an attempt to commit may do to find room.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Effort {
-    Plain,
-    WithReserve,
-    /// Erasing a value needs as much room in the log as writing it.
-    WithoutErasing,
 }
 
 impl Database {
     pub(in crate::state) fn open(folder: &Path) -> io::Result<Database> {
         // SQLite would silently fall back to reading.
         let file = folder.join(FILE);
-        let handle = File::options().read(true).write(true).open(&file);
-        let handle = handle.map_err(|error| files::about(&file, &error))?;
+        let handle = open_for_writing(&file)?;
         let inode = handle.metadata()?.ino();
+        let _ = fs::remove_file(with_suffix(&file, FORMER_RESERVE));
 
-        let (connection, page_size) = match connect_for_writing(&file, "NORMAL") {
-            // This needs no memory map, but locks out other programs, such as a backup.
-            Err(error) if error.kind() == ErrorKind::Unsupported => {
+        let shared = connect_for_writing(&file, "NORMAL");
+        let lacks_index = lacks_room(&shared);
+        let (connection, page_size) = match shared {
+            // This needs no file or memory map for the index, but locks out programs such as a backup.
+            Err(error) if lacks_index || error.kind() == ErrorKind::Unsupported => {
                 connect_for_writing(&file, "EXCLUSIVE")?
             }
             connected => connected?,
         };
-        Ok(Database { connection, handle, folder: folder.to_owned(), page_size, file, inode })
+
+        let log = open_for_writing(&with_suffix(&file, LOG))?;
+        Ok(Database { connection, handle, log, page_size, file, lacks_index, inode })
     }
 
     /// False if the file was deleted or moved, in which case commits would still succeed.
@@ -111,27 +109,37 @@ impl Database {
 
     /// Makes all edits or none, and waits for the disk.
     pub(in crate::state) fn commit(&self, edits: &[Edit]) -> io::Result<()> {
-        let mut outcome = self.attempt(edits, Effort::Plain);
-        if lacks_room(&outcome) {
-            // Whether this has helped shows in the next attempt.
-            let _ = self.make_room();
+        let attempt = || self.transact(|| self.execute_all(edits));
+        let outcome = attempt();
+        if !lacks_room(&outcome) {
+            return outcome;
         }
 
-        for effort in [Effort::Plain, Effort::WithReserve, Effort::WithoutErasing] {
-            if lacks_room(&outcome) {
-                outcome = self.attempt(edits, effort);
-            }
+        // Whether this has helped shows in the next attempt.
+        let _ = self.make_room();
+        let outcome = attempt();
+        if !lacks_room(&outcome) {
+            return outcome;
         }
+
+        // Erasing a value needs as much room in the log as writing it.
+        let work = || self.execute_all(edits).and_then(|()| self.set_erased(false));
+        let outcome = self.without_erasing(|| self.transact(work));
+        // The attempts have let the log take all the room that was left.
+        let _ = self.checkpoint();
         outcome
     }
 
-    fn attempt(&self, edits: &[Edit], effort: Effort) -> io::Result<()> {
-        let outcome = match effort {
-            Effort::WithoutErasing => self.without_erasing(|| self.transact(edits, effort)),
-            _ => self.transact(edits, effort),
+    /// Commits the changes that `work` makes, or none of them.
+    pub(super) fn transact(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let commit = || {
+            let transaction = self.lock_for_writing()?;
+            work()?;
+            self.grow()?;
+            transaction.commit().map_err(convert)
         };
 
-        outcome.inspect_err(|_| {
+        commit().inspect_err(|_| {
             // If only the sync has failed, the log has the complete transaction, and the next start
             // would recover it. Another write takes its place there, even if that fails too.
             let _ = self.touch();
@@ -139,31 +147,17 @@ impl Database {
         })
     }
 
-    fn transact(&self, edits: &[Edit], effort: Effort) -> io::Result<()> {
-        let transaction = self.connection.unchecked_transaction().map_err(convert)?;
+    /// Begins a transaction, which is rolled back when it is dropped.
+    pub(super) fn lock_for_writing(&self) -> io::Result<Transaction<'_>> {
+        Transaction::new_unchecked(&self.connection, TransactionBehavior::Immediate)
+            .map_err(convert)
+    }
+
+    fn execute_all(&self, edits: &[Edit]) -> io::Result<()> {
+        let free_pages = self.free_pages()?;
         edits.iter().try_for_each(|edit| self.execute(edit)).map_err(convert)?;
-        if effort == Effort::WithoutErasing {
-            self.set_erased(false)?;
-        }
 
-        let commit = || self.grow().and_then(|()| transaction.commit().map_err(convert));
-        if effort == Effort::Plain {
-            return commit();
-        }
-
-        let share = if edits.iter().any(Edit::adds_value) {
-            // Only the log returns what it borrows.
-            self.grow()?;
-            Share::Half
-        } else {
-            Share::All
-        };
-        reserve::lend(&self.folder, share, || {
-            let committed = commit();
-            // After a failure, this is repeated in the background.
-            let _ = self.checkpoint();
-            committed
-        })
+        if edits.iter().any(Edit::adds_value) { self.keep_spare_pages(free_pages) } else { Ok(()) }
     }
 
     fn execute(&self, edit: &Edit) -> rusqlite::Result<()> {
@@ -180,24 +174,9 @@ impl Database {
         }
     }
 
-    /// Commits [`Edit::Touch`] without using the reserve.
+    /// Commits [`Edit::Touch`] without making room.
     pub(in crate::state) fn touch(&self) -> io::Result<()> {
         self.execute(&Edit::Touch).map_err(convert)
-    }
-
-    /// Moves the commits out of the log. Damage there would silently revert all later commits,
-    /// whereas the checksums reveal it in the database.
-    ///
-    /// Fails while another program reads, because all writes would have to wait for that.
-    pub(super) fn checkpoint(&self) -> io::Result<()> {
-        self.connection.busy_timeout(Duration::ZERO).map_err(convert)?;
-        let is_blocked = self.pragma("PRAGMA wal_checkpoint(TRUNCATE)");
-        self.connection.busy_timeout(BUSY_TIMEOUT).map_err(convert)?;
-
-        match is_blocked? {
-            0 => Ok(()),
-            _ => Err(io::Error::other("another program is using the database")),
-        }
     }
 
     /// Returns the first number in the result of a pragma.
@@ -205,6 +184,10 @@ impl Database {
         let mut statement = self.connection.prepare_cached(statement).map_err(convert)?;
         statement.query_row([], |row| row.get(0)).map(i64::cast_unsigned).map_err(convert)
     }
+}
+
+fn open_for_writing(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).open(path).map_err(|error| files::about(path, &error))
 }
 
 fn is_gone(error: &io::Error) -> bool {

@@ -14,7 +14,7 @@ use crate::diagnosis::condition::doctor;
 use crate::diagnosis::doctor::assert_found;
 use crate::process::{chitchat, run, without_privileges};
 use crate::settings::config::Folder;
-use crate::storage::state::{has_peer, has_row, start, stop};
+use crate::storage::state::{has_empty_log, has_peer, has_row, start, stop};
 
 fn paths(folder: &Path) -> impl Iterator<Item = std::path::PathBuf> {
     folder.read_dir().expect("a folder").map(|entry| entry.expect("a file").path())
@@ -256,10 +256,8 @@ fn a_damaged_database_is_set_aside_and_its_intact_rows_stay() {
         let [state, folder] = [(); 2].map(|()| crate::short_folder());
         let agent = start(state.path(), &[]);
         agent.run(&["set", "flipped=fragile", "good=1"]).success();
-        let (file, log) = (state.path().join("state.db"), state.path().join("state.db-wal"));
-        block_until("the idle agent empties its log", || {
-            log.metadata().is_ok_and(|it| it.len() == 0)
-        });
+        let file = state.path().join("state.db");
+        block_until("the idle agent empties its log", || has_empty_log(state.path()));
         drop(agent);
         let mut bytes = fs::read(&file).expect("a database");
         damage(&mut bytes);

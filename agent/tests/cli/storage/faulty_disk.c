@@ -16,19 +16,25 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 // A late read is one of the database beyond its first page, which the start usually has in its cache.
-enum { READS = 1, READS_LATE = 2, CHANGES = 4, ALLOCATES = 8, MAPS = 16, SYNCS = 32 };
+enum { READS = 1, READS_LATE = 2, CHANGES = 4, ALLOCATES = 8, MAPS = 16, SYNCS = 32, EXTENDS = 64, FREES = 128 };
 enum { WRITES = CHANGES | ALLOCATES };
 
 static const struct fault {
     const char *kind;
     // The operations at which it can begin, and those that fail from then on.
     int begins, lasts, error;
+    // The operations that end it.
+    int ends;
 } FAULTS[] = {
     {"full", ALLOCATES, ALLOCATES, ENOSPC},
+    // As on an ext4 disk that root has filled, files can be overwritten, but freeing blocks is no help.
+    {"no-blocks", EXTENDS, EXTENDS, ENOSPC},
+    {"copy-on-write", ALLOCATES, ALLOCATES, ENOSPC, FREES},
     {"eio", READS | CHANGES, READS | CHANGES, EIO},
     {"eio-from-sync", SYNCS, READS | CHANGES, EIO},
     {"eio-once", READS | CHANGES, 0, EIO},
@@ -45,6 +51,8 @@ static int path_fails(const char *name, const char *path, int operation) {
 
     const struct fault *fault = FAULTS;
     while (strcmp(fault->kind, getenv("FAULT_KIND"))) fault++;
+
+    if (fault->ends & operation) syscall(SYS_unlinkat, AT_FDCWD, getenv("FAULT_SWITCH"), 0);
 
     long at = atol(getenv("FAULT_AT"));
     int begins = fault->begins & operation && count++ == at;
@@ -65,6 +73,11 @@ static int file_fails(const char *name, int file, int operation) {
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     syscall(SYS_readlinkat, AT_FDCWD, link, path, sizeof path - 1);
     return path_fails(name, path, operation);
+}
+
+static int write_up_to(int file, off_t end) {
+    struct stat found;
+    return syscall(SYS_fstat, file, &found) == 0 && end > found.st_size ? WRITES | EXTENDS : WRITES;
 }
 
 // On a 64-bit system, each argument and result fits a word. The caller ignores the excess ones.
@@ -92,11 +105,11 @@ BY_PATH(rmdir, CHANGES)
 BY_FILE(fstat64, READS)
 BY_FILE(read, READ(c))
 BY_FILE(pread64, READ(c + d))
-BY_FILE(write, WRITES)
-BY_FILE(pwrite64, WRITES)
+BY_FILE(write, WRITES | EXTENDS)
+BY_FILE(pwrite64, write_up_to(a, c + d))
 BY_FILE(fsync, WRITES | SYNCS)
 BY_FILE(fdatasync, WRITES | SYNCS)
-BY_FILE(ftruncate64, CHANGES)
+BY_FILE(ftruncate64, b ? CHANGES : CHANGES | FREES)
 WRAP(opendir, 0, path_fails("opendir", (char *)a, READS))
 WRAP(mmap64, -1, (int)e >= 0 && file_fails("mmap", e, MAPS | READS))
 WRAP(statx, -1, b && *(char *)b ? path_fails("statx", (char *)b, READS) : file_fails("statx", a, READS))

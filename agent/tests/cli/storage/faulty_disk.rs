@@ -58,6 +58,15 @@ impl FaultyDisk {
 pub(crate) struct Fault(NamedTempFile);
 
 impl Fault {
+    /// Lets the disk work until [`resume`](Self::resume).
+    pub(crate) fn suspend(&self) {
+        fs::remove_file(&self.0).expect("removed");
+    }
+
+    pub(crate) fn resume(&self) {
+        fs::write(&self.0, "").expect("written");
+    }
+
     /// The first operation that has failed, and its file.
     pub(crate) fn first_failure(&self) -> Option<String> {
         fs::read_to_string(&self.0).expect("a file").lines().next().map(str::to_owned)

@@ -11,13 +11,13 @@ use rusqlite::{Connection, OpenFlags};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, silent_address};
 use crate::process::{Running, chitchat, run};
 use crate::storage::faults::start_through;
-use crate::storage::faulty_disk::FaultyDisk;
+use crate::storage::faulty_disk::{Fault, FaultyDisk};
 use crate::storage::kills::send;
-use crate::storage::state::{has_empty_log, has_text, start, stop};
-use crate::storage::stored::CONFIGURED;
+use crate::storage::state::{has_empty_log, has_row, has_text, start, stop};
+use crate::storage::stored::{CONFIGURED, copy_of};
 
 /// A file system of 1 MiB in a mount namespace of its own.
 struct Volume {
@@ -102,7 +102,7 @@ fn keys_that_have_filled_the_disk_can_be_deleted_which_makes_room_for_larger_one
 fn on_a_disk_that_another_program_keeps_full_keys_are_deleted_and_erased() {
     let Some(volume) = Volume::mount() else { return };
     let agent = volume.start();
-    // They are still in the log, and erasing them needs more than the reserve.
+    // They are still in the log, and erasing them needs more room than it has reserved.
     let large = ["a", "b", "c", "d"];
     assert!(set_all(&agent, &large, &"confidential".repeat(5_000)));
     agent.run(&["set", "drain=yes", "web=stored", "kept=1"]).success();
@@ -122,6 +122,102 @@ fn on_a_disk_that_another_program_keeps_full_keys_are_deleted_and_erased() {
     block_until("the values are erased", || !has_text(&volume.path("state"), "confidential"));
     drop(agent);
     assert_eq!(volume.start().keys_of("a"), json!({"kept": "1", "later": "1"}));
+}
+
+/// Starts an agent on a disk that gives it no more blocks, even after it has freed some.
+fn start_without_blocks(
+    disk: &FaultyDisk,
+    state: &Path,
+    args: &[String],
+    has_room_at_first: bool,
+) -> (Agent, Fault) {
+    let folder = crate::short_folder();
+    let (mut command, fault) = disk.agent(folder.path(), state, "no-blocks", 0);
+    if has_room_at_first {
+        fault.suspend();
+    }
+    (Agent::start_command(command.args(args), folder), fault)
+}
+
+fn delete(agent: &Agent, key: &str) -> bool {
+    send(&agent.socket(), &json!({"delete": [key]}))
+}
+
+#[test]
+fn keys_are_deleted_and_erased_on_a_disk_that_keeps_the_freed_blocks_for_root() {
+    let Some(disk) = FaultyDisk::new() else { return };
+    let state = crate::short_folder();
+    let state = state.path();
+    let (agent, fault) = start_without_blocks(&disk, state, &[], true);
+    let keys = Vec::from_iter((0..60).map(|number| format!("k{number}")));
+    let keys = Vec::from_iter(keys.iter().map(String::as_str));
+    assert!(set_all(&agent, &keys, "confidential"));
+    block_until("the log is emptied", || has_empty_log(state));
+
+    // Together, they need more than the log has reserved.
+    fault.resume();
+    assert!(!set(&agent, "large", &"x".repeat(60_000)));
+    keys[..30].iter().for_each(|key| assert!(delete(&agent, key), "{key}"));
+    drop(agent);
+
+    // With another seed, `owner.json` has to change too.
+    let (_seed, addr) = silent_address();
+    let (agent, fault) = start_without_blocks(&disk, state, &[format!("--seeds={addr}")], false);
+    keys[30..].iter().for_each(|key| assert!(delete(&agent, key), "{key} after the restart"));
+    block_until("the values are erased", || !has_text(state, "confidential"));
+
+    drop(fault);
+    block_until("other programs can read", || has_row(state, "key", "") == Some(false));
+    block_until("the owner is recorded", || {
+        fs::read_to_string(state.join("owner.json")).is_ok_and(|it| it.contains(&addr))
+    });
+}
+
+#[test]
+fn values_leave_room_for_the_rows_that_deleted_configured_keys_need() {
+    let Some(disk) = FaultyDisk::new() else { return };
+    let state = crate::short_folder();
+    let configured = [format!("--key=large={}", "x".repeat(6_000))];
+    let (agent, fault) = start_without_blocks(&disk, state.path(), &configured, true);
+    assert!(set(&agent, "first", &"x".repeat(60_000)));
+
+    // A write that fails makes the agent return its free pages to the file system.
+    fault.resume();
+    assert!(delete(&agent, "first"));
+    assert!(!set_all(&agent, &["a", "b"], &"x".repeat(60_000)));
+    assert!((0..100).any(|number| !set(&agent, &format!("k{number}"), &"x".repeat(1_000))));
+
+    assert!(delete(&agent, "large"));
+    block_until("the log is emptied", || has_empty_log(state.path()));
+}
+
+#[test]
+fn the_log_frees_its_blocks_for_a_deletion_if_they_cannot_be_overwritten() {
+    let Some(disk) = FaultyDisk::new() else { return };
+    let [state, folder] = [(); 2].map(|()| crate::short_folder());
+    let (mut command, fault) = disk.agent(folder.path(), state.path(), "copy-on-write", 0);
+    fault.suspend();
+    let agent = Agent::start_command(&mut command, folder);
+    assert!(set(&agent, "drain", "yes"));
+    block_until("the log is emptied", || has_empty_log(state.path()));
+
+    fault.resume();
+
+    assert!(delete(&agent, "drain"));
+}
+
+#[test]
+fn the_log_takes_the_place_of_a_reserve_file() {
+    let state = copy_of("0.3.0/state");
+    let [reserve, log] = ["state.db.reserve", "state.db-wal"].map(|name| state.path().join(name));
+    fs::write(&reserve, vec![1; 128 << 10]).expect("written");
+
+    let agent = start(state.path(), &CONFIGURED);
+    assert!(set_all(&agent, &["a", "b", "c", "d"], &"x".repeat(60_000)));
+    stop(agent);
+
+    assert!(!reserve.exists());
+    assert_eq!(log.metadata().expect("a file").len(), 128 << 10);
 }
 
 #[test]

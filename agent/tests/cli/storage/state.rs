@@ -36,8 +36,9 @@ pub(crate) fn has_text(folder: &Path, text: &str) -> bool {
     files(folder).values().any(|content| String::from_utf8_lossy(content).contains(text))
 }
 
+/// The log stays allocated, and has zeros for its header once it is erased.
 pub(crate) fn has_empty_log(state: &Path) -> bool {
-    state.join("state.db-wal").metadata().is_ok_and(|log| log.len() == 0)
+    fs::read(state.join("state.db-wal")).is_ok_and(|log| log.iter().take(32).all(|&it| it == 0))
 }
 
 /// Whether a running agent has stored a peer with this text in its addresses. `None` if its database
