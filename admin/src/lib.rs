@@ -44,6 +44,7 @@ pub mod __internal {
     pub use crate::api::condition::incomplete_view;
     pub use crate::duration::{format_duration, parse_duration};
     pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_KEY_LEN, MAX_VALUE_LEN};
+    pub use crate::health::files::Files;
     pub use crate::routes::values::follower::{Follower, Update};
 
     /// Lets `apply` write configured keys to the node, in place of what clients have stored. Blocks
@@ -66,9 +67,9 @@ pub mod __internal {
         admin.0.writer.wait_for_removals();
     }
 
-    /// States why the files of the node's credentials cannot be used, or that they can.
-    pub fn set_credentials_fault(admin: &crate::Admin, fault: Option<String>) {
-        admin.0.set_credentials_fault(fault);
+    /// States why these files cannot be used, or that they can.
+    pub fn set_file_fault(admin: &crate::Admin, files: Files, fault: Option<String>) {
+        admin.0.set_file_fault(files, fault);
     }
 }
 

@@ -5,9 +5,11 @@
 //! is computed when it is asked for.
 
 mod facts;
+pub(crate) mod files;
 pub(crate) mod rejections;
 mod verdict;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,6 +21,7 @@ use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
 
 use self::facts::Facts;
+use self::files::Files;
 use self::verdict::FileFaults;
 pub(crate) use self::verdict::listed;
 use crate::access::Access;
@@ -36,8 +39,8 @@ pub(crate) struct Checkup {
     since: Instant,
     pub(crate) rejections: Arc<Rejections>,
     caught_up: AtomicBool,
-    /// Why the files of the node's credentials cannot be used, as the agent has reported it.
-    credentials_fault: Mutex<Option<String>>,
+    /// Why files cannot be used, as the agent has reported it.
+    file_faults: Mutex<BTreeMap<Files, String>>,
 }
 
 impl fmt::Debug for Checkup {
@@ -52,25 +55,25 @@ impl Checkup {
         let leases = Arc::new(Leases::new(node.clone(), store.clone()));
         let writer = Arc::new(Writer::new(node.clone(), Arc::clone(&leases), store.clone()));
         let caught_up = AtomicBool::new(false);
-        let credentials_fault = Mutex::default();
-        Checkup { node, leases, writer, store, since, rejections, caught_up, credentials_fault }
+        let file_faults = Mutex::default();
+        Checkup { node, leases, writer, store, since, rejections, caught_up, file_faults }
     }
 
     pub(crate) fn condition(&self, access: &Access) -> NodeCondition {
         let faults = FileFaults {
             storage: self.store.as_ref().and_then(|store| store.fault()),
-            credentials: self
-                .credentials_fault
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
+            reported: self.file_faults.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         };
         let stale = stale_replicas(&self.node, verdict::MAX_NAMED);
         Facts::gather(self).condition(access, &self.oversized(), &stale, faults)
     }
 
-    pub(crate) fn set_credentials_fault(&self, fault: Option<String>) {
-        *self.credentials_fault.lock().unwrap_or_else(PoisonError::into_inner) = fault;
+    pub(crate) fn set_file_fault(&self, files: Files, fault: Option<String>) {
+        let mut faults = self.file_faults.lock().unwrap_or_else(PoisonError::into_inner);
+        match fault {
+            Some(fault) => faults.insert(files, fault),
+            None => faults.remove(&files),
+        };
     }
 
     /// See [`Facts::held_back`].

@@ -1,6 +1,6 @@
 //! Derives a node's problems from the [`Facts`]. All functions here are pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytesize::ByteSize;
@@ -10,6 +10,7 @@ use chitchat::transport::AddressFamily;
 use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
 use super::facts::{ALONE_AFTER, Facts, LastReply};
+use super::files::Files;
 use crate::access::Access;
 use crate::api::{Level, NodeCondition, Problem, ProblemKind};
 use crate::health::rejections::Cause;
@@ -20,7 +21,7 @@ pub(super) const MAX_NAMED: usize = 5;
 /// The errors of the files that the node depends on. It keeps running without them.
 pub(super) struct FileFaults {
     pub(super) storage: Option<String>,
-    pub(super) credentials: Option<String>,
+    pub(super) reported: BTreeMap<Files, String>,
 }
 
 impl FileFaults {
@@ -30,12 +31,11 @@ impl FileFaults {
             Finding::new(ProblemKind::Storage, reason, "check its space and permissions")
                 .details(fault)
         });
-        let credentials = self.credentials.map(|fault| {
-            let reason = "this node's credential files are not usable";
-            let remedy = "correct them before the node restarts";
-            Finding::new(ProblemKind::Credentials, reason, remedy).details(fault)
+        let reported = self.reported.into_iter().map(|(files, fault)| {
+            let (kind, reason, remedy) = files.problem();
+            Finding::new(kind, reason, remedy).details(fault)
         });
-        storage.into_iter().chain(credentials).map(|finding| finding.blocks(false))
+        storage.into_iter().chain(reported).map(|finding| finding.blocks(false))
     }
 }
 

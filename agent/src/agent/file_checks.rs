@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
 use chitchat::tls::TlsConfig;
-use chitchat_admin::__internal::set_credentials_fault;
+use chitchat_admin::__internal::{Files, set_file_fault};
 use chitchat_admin::{Admin, KeyStore as _};
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::geteuid;
@@ -55,7 +55,7 @@ impl FileChecks {
         let config = Arc::clone(&self.in_effect.borrow());
         if let Some((files, tls)) = config.transport.tls().zip(self.tls.as_ref()) {
             let fault = files.recheck(tls).err().map(|error| error.to_string());
-            set_credentials_fault(&self.admin, fault);
+            set_file_fault(&self.admin, Files::Credentials, fault);
         }
     }
 
