@@ -44,7 +44,7 @@ pub mod __internal {
     pub use crate::api::condition::incomplete_view;
     pub use crate::duration::{format_duration, parse_duration};
     pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_KEY_LEN, MAX_VALUE_LEN};
-    pub use crate::health::files::Files;
+    pub use crate::health::files::{FileFault, Files};
     pub use crate::routes::values::follower::{Follower, Update};
 
     /// Lets `apply` write configured keys to the node, in place of what clients have stored. Blocks
@@ -68,7 +68,7 @@ pub mod __internal {
     }
 
     /// States why these files cannot be used, or that they can.
-    pub fn set_file_fault(admin: &crate::Admin, files: Files, fault: Option<String>) {
+    pub fn set_file_fault(admin: &crate::Admin, files: Files, fault: Option<FileFault>) {
         admin.0.set_file_fault(files, fault);
     }
 }

@@ -85,7 +85,7 @@ pub enum ProblemKind {
     TooFewNodes,
     /// The state of another node exceeds its limits.
     Limits,
-    /// It cannot store keys.
+    /// It cannot store keys, or could not after a restart.
     Storage,
     /// It has lost contact with all its peers, and not all of them have left.
     Isolated,

@@ -21,7 +21,7 @@ use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
 
 use self::facts::Facts;
-use self::files::Files;
+use self::files::{FileFault, Files};
 use self::verdict::FileFaults;
 pub(crate) use self::verdict::listed;
 use crate::access::Access;
@@ -40,7 +40,7 @@ pub(crate) struct Checkup {
     pub(crate) rejections: Arc<Rejections>,
     caught_up: AtomicBool,
     /// Why files cannot be used, as the agent has reported it.
-    file_faults: Mutex<BTreeMap<Files, String>>,
+    file_faults: Mutex<BTreeMap<Files, FileFault>>,
 }
 
 impl fmt::Debug for Checkup {
@@ -68,7 +68,7 @@ impl Checkup {
         Facts::gather(self).condition(access, &self.oversized(), &stale, faults)
     }
 
-    pub(crate) fn set_file_fault(&self, files: Files, fault: Option<String>) {
+    pub(crate) fn set_file_fault(&self, files: Files, fault: Option<FileFault>) {
         let mut faults = self.file_faults.lock().unwrap_or_else(PoisonError::into_inner);
         match fault {
             Some(fault) => faults.insert(files, fault),

@@ -10,7 +10,7 @@ use chitchat::transport::AddressFamily;
 use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
 use super::facts::{ALONE_AFTER, Facts, LastReply};
-use super::files::Files;
+use super::files::{FileFault, Files};
 use crate::access::Access;
 use crate::api::{Level, NodeCondition, Problem, ProblemKind};
 use crate::health::rejections::Cause;
@@ -21,11 +21,16 @@ pub(super) const MAX_NAMED: usize = 5;
 /// The errors of the files that the node depends on. It keeps running without them.
 pub(super) struct FileFaults {
     pub(super) storage: Option<String>,
-    pub(super) reported: BTreeMap<Files, String>,
+    pub(super) reported: BTreeMap<Files, FileFault>,
 }
 
 impl FileFaults {
-    fn findings(self) -> impl Iterator<Item = Finding> {
+    fn findings(mut self, access: &Access) -> impl Iterator<Item = Finding> {
+        // A failed write is the more urgent symptom of the same cause.
+        if self.storage.is_some() {
+            self.reported.remove(&Files::State);
+        }
+
         let storage = self.storage.map(|fault| {
             let reason = "the state folder cannot be written";
             Finding::new(ProblemKind::Storage, reason, "check its space and permissions")
@@ -33,7 +38,7 @@ impl FileFaults {
         });
         let reported = self.reported.into_iter().map(|(files, fault)| {
             let (kind, reason, remedy) = files.problem();
-            Finding::new(kind, reason, remedy).details(fault)
+            Finding::new(kind, reason, remedy).details(fault.shown_with(access))
         });
         storage.into_iter().chain(reported).map(|finding| finding.blocks(false))
     }
@@ -91,7 +96,7 @@ impl Facts<'_> {
             findings.extend(self.expiry().map(|finding| finding.blocks(false)));
         }
         findings.extend(oversized.iter().take(MAX_NAMED).map(oversized_state));
-        findings.extend(faults.findings());
+        findings.extend(faults.findings(access));
         findings.extend(stale.iter().map(|replica| stale_replica(replica, access)));
 
         findings.sort_by_key(|finding| !finding.blocks);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
 use chitchat::tls::TlsConfig;
-use chitchat_admin::__internal::{Files, set_file_fault};
+use chitchat_admin::__internal::{FileFault, Files, set_file_fault};
 use chitchat_admin::{Admin, KeyStore as _};
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::geteuid;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::config::{Config, StateDir};
-use crate::state::Store;
+use crate::state::{self, Store};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -55,7 +55,7 @@ impl FileChecks {
         let config = Arc::clone(&self.in_effect.borrow());
         if let Some((files, tls)) = config.transport.tls().zip(self.tls.as_ref()) {
             let fault = files.recheck(tls).err().map(|error| error.to_string());
-            set_file_fault(&self.admin, Files::Credentials, fault);
+            set_file_fault(&self.admin, Files::Credentials, fault.map(FileFault::public));
         }
     }
 
@@ -63,11 +63,15 @@ impl FileChecks {
     pub(crate) fn check_state(&self) {
         let Some(store) = &self.store else { return };
         let config = Arc::clone(&self.in_effect.borrow());
+        let directory = directory_in_use(&config);
+        // Writes to the open database succeed even if a start could not open it.
+        let fault = directory.and_then(|_| state::check_in_use(&config).err());
 
-        if store.fault().is_some() || directory_in_use(&config).is_some_and(seems_unwritable) {
+        if store.fault().is_some() || directory.is_some_and(seems_unwritable) {
             // The store records the outcome.
             let _ = store.probe();
         }
+        set_file_fault(&self.admin, Files::State, fault);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Examines the state directory for `--check` and `doctor`, without changing or locking it.
+//! Examines the state directory for `--check`, `doctor` and the node's condition, without changing or
+//! locking it.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -7,11 +8,12 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::SystemTime;
 
+use chitchat_admin::__internal::FileFault;
 use rustix::fs::{Access, access};
 
 use super::contents::{Contents, overrides};
 use super::database;
-use super::directory::Location;
+use super::directory::{LOCK_FILE, Location};
 use super::files::{self, unless_missing};
 use super::initial_keys::MAX_NAMED;
 use super::owner::{self, Claim, Owner};
@@ -80,15 +82,45 @@ pub(crate) fn check(config: &Config) -> Result<Inspection, Failure> {
     Ok(inspection)
 }
 
+/// The part of [`check`] that a running agent can repeat often. It neither writes nor reads any keys.
+pub(crate) fn check_in_use(config: &Config) -> Result<(), FileFault> {
+    let Some(location) = Location::of(&config.state_dir) else { return Ok(()) };
+    let wanted = Access::READ_OK | Access::WRITE_OK;
+    match location.trusted_path().and_then(|path| check_files(path, wanted)) {
+        // The agent leaves the default directory of a newer one alone.
+        Err(error) if error.kind() == ErrorKind::Unsupported && location.is_default() => Ok(()),
+        checked => checked.map_err(|error| fault(&location, &error)),
+    }
+}
+
+/// The errors of this module name at most a file, and not its directory.
+fn fault(location: &Location, error: &io::Error) -> FileFault {
+    FileFault { summary: error.to_string(), details: location.describe(error) }
+}
+
 fn check_writable(path: &Path) -> io::Result<()> {
     // The agent creates the directories that are missing.
     let path = std::path::absolute(path)?;
     let existing = path.ancestors().find(|above| above.symlink_metadata().is_ok());
     files::probe(existing.unwrap_or(&path))?;
 
-    let file = path.join(database::FILE);
-    let writable = unless_missing(access(&file, Access::WRITE_OK).map_err(io::Error::from));
-    writable.map(drop).map_err(|error| files::about(&file, &error))
+    check_files(&path, Access::WRITE_OK)
+}
+
+/// Checks that the agent has the `wanted` access to the files that it changes in place, and that it
+/// supports the directory's format. Never opens the database, which would release its locks.
+fn check_files(path: &Path, wanted: Access) -> io::Result<()> {
+    let mut names = files::names(path)?;
+    names.retain(|name| database::is_part(name) || name == LOCK_FILE);
+    names.sort_by_key(|name| (name == LOCK_FILE, name.clone()));
+
+    for name in names {
+        let file = path.join(&name);
+        let wanted = if name == LOCK_FILE { Access::WRITE_OK } else { wanted };
+        let allowed = unless_missing(access(&file, wanted).map_err(io::Error::from));
+        allowed.map_err(|error| files::about(&file, &error))?;
+    }
+    files::read_json::<serde_json::Value>(&path.join(owner::FILE)).map(drop)
 }
 
 fn read(path: &Path, config: &Config, inspection: &mut Inspection) -> io::Result<()> {

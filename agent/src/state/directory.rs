@@ -11,7 +11,7 @@ use super::{files, owner};
 use crate::config::{StateDir, in_state_home};
 
 const ROOT: u32 = 0;
-const LOCK_FILE: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 
 /// Returns the path for a file next to the default directories, and creates their parent.
 pub(crate) fn prepare_default_file(name: &str) -> io::Result<PathBuf> {

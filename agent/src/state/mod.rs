@@ -25,7 +25,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) use check::{Inspection, check};
+pub(crate) use check::{Inspection, check, check_in_use};
 use chitchat::tls::NodeTls;
 use contents::Contents;
 pub(crate) use directory::prepare_default_file;

@@ -25,6 +25,20 @@ impl Server {
         command.arg(&self.flag);
         spawn_blocking(move || run(&mut command)).await.expect("it ends")
     }
+
+    /// Waits until the condition that the page reads contains `text`, and returns it in lower case.
+    async fn condition_with(&self, text: &str) -> String {
+        let over_http = Server { url: self.url.clone(), flag: format!("--url={}", self.url) };
+        let begin = Instant::now();
+        loop {
+            let condition = over_http.run(&["ready", "--json"]).await.out.to_lowercase();
+            if condition.contains(text) {
+                return condition;
+            }
+            assert!(begin.elapsed() < BLOCKING_LIMIT, "no {text:?} in {condition}");
+            sleep(Duration::from_millis(300)).await;
+        }
+    }
 }
 
 /// What a verdict must contain.
@@ -57,10 +71,19 @@ impl Displays {
 
     /// Waits until the verdict is as expected, and every display shows all of it.
     pub(super) async fn agree(&mut self, server: &Server, expected: Expected<'_>) {
-        if let Some(browser) = &self.browser {
-            browser.open(&server.url).await;
-        }
+        self.open(&server.url).await;
+        self.converge(server, expected).await;
+        // The page would log errors once the node has stopped.
+        self.open("about:blank").await;
+    }
 
+    async fn open(&self, url: &str) {
+        if let Some(browser) = &self.browser {
+            browser.open(url).await;
+        }
+    }
+
+    async fn converge(&mut self, server: &Server, expected: Expected<'_>) {
         let begin = Instant::now();
         while let Err(difference) = self.compare(server, &expected).await {
             assert!(begin.elapsed() < BLOCKING_LIMIT, "{:?}: {difference}", expected.problem);
@@ -68,9 +91,46 @@ impl Displays {
         }
         self.problems.extend(expected.problem.map(str::to_owned));
         self.causes.extend(expected.causes.iter().map(|(_, cause)| (*cause).to_owned()));
+    }
 
-        // The page would log errors once the node has stopped.
+    /// Waits until the page and `doctor` both name the `cause` of a problem, after which the node must
+    /// still be ready. The page must show none of the `private` texts.
+    pub(super) async fn name(
+        &mut self,
+        server: &Server,
+        problem: &str,
+        cause: &str,
+        private: &[&str],
+    ) {
+        // Before `doctor`, which makes an agent check its files.
+        let condition = server.condition_with(cause).await;
+        assert!(private.iter().all(|text| !condition.contains(text)), "{condition}");
         if let Some(browser) = &self.browser {
+            browser.open(&server.url).await;
+            let headline = "document.getElementById('headline').textContent.toLowerCase()";
+            browser.until(&format!("{headline}.includes({})", json!(cause))).await;
+        }
+
+        let expected = Expected { is_ready: true, problem: Some(problem), causes: &[] };
+        self.converge(server, expected).await;
+        self.open("about:blank").await;
+
+        let doctor = server.run(&["doctor"]).await.out;
+        assert_eq!(doctor.to_lowercase().matches(cause).count(), 1, "{cause}: {doctor}");
+    }
+
+    /// Waits until the node has no problem, and neither `doctor` nor any part of the page names `cause`.
+    pub(super) async fn stop_naming(&mut self, server: &Server, cause: &str) {
+        let doctor = server.run(&["doctor"]).await.out;
+        assert!(!doctor.to_lowercase().contains(cause), "{cause}: {doctor}");
+
+        self.open(&server.url).await;
+        self.converge(server, Expected { is_ready: true, problem: None, causes: &[] }).await;
+        if let Some(browser) = &self.browser {
+            browser.until("document.getElementById('headline').matches('.good')").await;
+            browser.until("document.querySelector('#timeline li')").await;
+            let page: String = browser.run("return document.body.textContent.toLowerCase()").await;
+            assert!(!page.contains(cause), "{cause}: {page}");
             browser.open("about:blank").await;
         }
     }

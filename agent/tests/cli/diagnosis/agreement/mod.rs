@@ -2,6 +2,7 @@
 
 mod agents;
 mod displays;
+mod files;
 mod in_memory;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ async fn all_displays_agree_on_each_problem_and_on_each_cause_of_a_status() {
     let mut displays = Displays::start().await;
 
     agents::check(&mut displays).await;
+    files::check(&mut displays).await;
     if is_full_run() {
         in_memory::check(&mut displays).await;
         assert_eq!(displays.problems, variants("ProblemKind"));

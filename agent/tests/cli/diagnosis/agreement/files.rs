@@ -1,0 +1,101 @@
+//! Files that break while an agent runs, and that it needs for its next start.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::PathBuf;
+
+use chitchat::tls::generate_secret;
+
+use super::agents::{SECRET, folder_with, server, set_mode, start};
+use super::displays::Displays;
+use crate::agent::Agent;
+
+/// A way to break a file.
+#[derive(Clone, Copy)]
+enum Damage<'a> {
+    Mode(u32),
+    OwnedByRoot,
+    Content(&'a str),
+}
+
+impl Damage<'_> {
+    /// Returns the function that repairs the file.
+    fn apply(self, file: PathBuf) -> Box<dyn FnOnce()> {
+        let before = file.metadata().expect("it exists");
+        match self {
+            Damage::Mode(mode) => {
+                set_mode(&file, mode);
+                Box::new(move || set_mode(&file, before.mode()))
+            }
+            Damage::OwnedByRoot => {
+                chown(&file, Some(0), None).expect("changed");
+                Box::new(move || chown(&file, Some(before.uid()), None).expect("changed"))
+            }
+            Damage::Content(content) => {
+                let original = fs::read(&file).expect("read");
+                fs::write(&file, content).expect("written");
+                Box::new(move || fs::write(&file, original).expect("written"))
+            }
+        }
+    }
+}
+
+/// A file, its damage, the kind of the problem, and its cause in lower case.
+type Case<'a> = (&'a str, Damage<'a>, &'a str, &'a str);
+
+const CONFIGURATION: &str = "chitchat.toml";
+
+/// An agent with a stored key, and its peer, without which the page would warn.
+fn start_pair() -> [Agent; 2] {
+    let secret = generate_secret().expect("a secret");
+    let folder = folder_with(&secret);
+    fs::write(folder.path().join(CONFIGURATION), "secret_file = 'secret'").expect("written");
+
+    let agent = start("a", folder, &["--config", CONFIGURATION]);
+    let peer = start("b", folder_with(&secret), &[SECRET, "--seeds", agent.addr()]);
+    agent.until_alive(2);
+    agent.run(&["set", "k", "v"]).success();
+    [agent, peer]
+}
+
+/// Each case has its own agent, so that all wait for their periodic check at the same time.
+async fn check_cases(displays: &mut Displays, cases: &[Case<'_>], private: &[&str]) {
+    let pairs = Vec::from_iter(cases.iter().map(|_| start_pair()));
+    let damage = |([agent, _], (file, damage, ..)): (&[Agent; 2], &Case<'_>)| {
+        damage.apply(agent.socket().with_file_name(file))
+    };
+    let repairs = Vec::from_iter(pairs.iter().zip(cases).map(damage));
+
+    for (([agent, _peer], (.., problem, cause)), repair) in
+        pairs.into_iter().zip(cases).zip(repairs)
+    {
+        displays.name(&server(&agent), problem, cause, private).await;
+        repair();
+        displays.stop_naming(&server(&agent), cause).await;
+    }
+}
+
+#[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
+pub(super) async fn check(displays: &mut Displays) {
+    use Damage::{Content, Mode, OwnedByRoot};
+
+    let with_path = [
+        ("secret", Content("too short"), "credentials", "secret 1 in"),
+        ("state", Mode(0o555), "storage", "permission denied"),
+    ];
+    check_cases(displays, &with_path, &[]).await;
+
+    let mut cases = vec![
+        ("state/state.db", Mode(0o200), "storage", "state.db: permission denied"),
+        ("state/state.db-wal", Mode(0), "storage", "state.db-wal: permission denied"),
+        ("state/lock", Mode(0o400), "storage", "lock: permission denied"),
+        ("state/owner.json", Mode(0), "storage", "owner.json: permission denied"),
+        ("state/owner.json", Content(r#"{"version":99}"#), "storage", "needs a newer agent"),
+    ];
+    if rustix::process::getuid().is_root() {
+        cases.push(("state/state.db", OwnedByRoot, "storage", "state.db: permission denied"));
+    } else {
+        eprintln!("skipped: only root can give a file to another user");
+    }
+    check_cases(displays, &cases, &["state directory state"]).await;
+}
