@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
-use chitchat::tls::TlsConfig;
+use chitchat::tls::{IdentityError, TlsConfig, TlsError};
 use chitchat_admin::__internal::{FileFault, Files, set_file_fault};
 use chitchat_admin::{Admin, KeyStore as _};
 use rustix::fs::{Access, access, statvfs};
@@ -54,7 +54,9 @@ impl FileChecks {
     pub(crate) fn check_credentials(&self) {
         let config = Arc::clone(&self.in_effect.borrow());
         if let Some((files, tls)) = config.transport.tls().zip(self.tls.as_ref()) {
-            let fault = files.recheck(tls).err().map(|error| error.to_string());
+            // A reload tolerates that the node's own certificate is revoked, but a start does not.
+            let checked = files.recheck(tls).and_then(|()| check_own_certificate(tls, &config));
+            let fault = checked.err().map(|error| error.to_string());
             set_file_fault(&self.admin, Files::Credentials, fault.map(FileFault::public));
         }
     }
@@ -72,6 +74,14 @@ impl FileChecks {
             let _ = store.probe();
         }
         set_file_fault(&self.admin, Files::State, fault);
+    }
+}
+
+fn check_own_certificate(tls: &TlsConfig, config: &Config) -> Result<(), TlsError> {
+    match tls.bind(config.node.cluster_id(), config.node.node_id()) {
+        // That is a problem of its own kind.
+        Err(TlsError::OwnCertificate { error: IdentityError::Expired { .. }, .. }) => Ok(()),
+        bound => bound.map(drop),
     }
 }
 

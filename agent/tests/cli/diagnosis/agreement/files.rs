@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::PathBuf;
 
-use chitchat::tls::generate_secret;
+use chitchat::tls::{ClusterCa, generate_secret};
 
 use super::agents::{SECRET, folder_with, server, set_mode, start};
 use super::displays::Displays;
@@ -98,4 +98,36 @@ pub(super) async fn check(displays: &mut Displays) {
         eprintln!("skipped: only root can give a file to another user");
     }
     check_cases(displays, &cases, &["state directory state"]).await;
+
+    check_revocation(displays).await;
+}
+
+/// Only the node itself has the list, so its peer still accepts it.
+async fn check_revocation(displays: &mut Displays) {
+    let ca = ClusterCa::generate("test").expect("a CA");
+    let [own, other] = ["a", "b"].map(|name| ca.issue(name).expect("a certificate"));
+    let [folder, peer_folder] = [(); 2].map(|()| crate::short_folder());
+    let list = folder.path().join("crl.pem");
+    let revoke = |certificates: &[_]| {
+        ca.revoke(certificates).and_then(|it| it.write_pem_file(&list)).expect("written");
+        set_mode(&list, 0o644);
+    };
+    own.write_pem_files(&folder).expect("written");
+    other.write_pem_files(&peer_folder).expect("written");
+    revoke(&[]);
+
+    let files = ["--tls-ca=ca.pem", "--tls-cert=cert.pem", "--tls-key=key.pem"];
+    let agent = start("a", folder, &[&files[..], &["--tls-crls=crl.pem"]].concat());
+    let _peer = start("b", peer_folder, &[&files[..], &["--seeds", agent.addr()]].concat());
+    agent.until_alive(2);
+
+    revoke(&[&own]);
+    agent.run(&["reload"]).success();
+    displays.name(&server(&agent), "credentials", "revoked", &[]).await;
+
+    let renewed = ca.issue("a").expect("a certificate");
+    let written = renewed.write_pem_files(list.parent().expect("a directory")).expect("written");
+    set_mode(&written.key, 0o644);
+    agent.run(&["reload"]).success();
+    displays.stop_naming(&server(&agent), "revoked").await;
 }
