@@ -16,6 +16,7 @@ use rustix::process::geteuid;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::config_source::ConfigSource;
 use crate::config::{Config, StateDir};
 use crate::state::{self, Store};
 
@@ -25,6 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct FileChecks {
     pub(super) admin: Admin,
+    pub(crate) source: Arc<ConfigSource>,
     pub(crate) in_effect: watch::Receiver<Arc<Config>>,
     pub(crate) tls: Option<TlsConfig>,
     pub(super) store: Option<Arc<Store>>,

@@ -3,6 +3,7 @@
 mod admin;
 mod check;
 mod condition;
+mod config_source;
 mod credentials;
 mod file_checks;
 mod handover;
@@ -20,6 +21,7 @@ use std::path::PathBuf;
 
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use self::config_source::WITH_CHANGES;
 pub(crate) use self::file_checks::FileChecks;
 pub(crate) use self::reload::Reloaded;
 pub(crate) use self::reload_route::RELOAD_PATH;

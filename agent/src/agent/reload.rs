@@ -1,6 +1,5 @@
 //! Reloads the configuration on request, and applies what can change at run time.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
@@ -14,14 +13,12 @@ use tokio::sync::watch;
 use super::credentials::Credentials;
 use super::file_checks::FileChecks;
 use super::log::LogLevel;
-use crate::config::{Config, Flags, Part};
+use crate::config::{Config, Part};
 use crate::output;
 use crate::state::{Change, Store};
 
-/// Where the configuration comes from, and what a reload changes.
+/// What a reload changes.
 pub(super) struct Reloader {
-    pub(super) file: Option<PathBuf>,
-    pub(super) flags: Flags,
     pub(super) node: ChitchatHandle,
     pub(super) admin: Admin,
     pub(super) log_level: LogLevel,
@@ -59,7 +56,7 @@ impl Reloader {
     }
 
     fn read_and_apply(&self) -> Result<Reloaded, String> {
-        let loaded = Config::load(self.file.as_deref(), &self.flags);
+        let loaded = self.file_checks.source.load();
         let report = |error: &_| tracing::error!(%error, "the previous configuration stays in use");
         let new = loaded.inspect_err(report).map_err(|error| error.to_string())?;
         let old = Arc::clone(&self.in_effect.borrow());

@@ -16,6 +16,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::admin::{Listeners, full_access};
 use super::condition::{MAX_START, Reporter};
+use super::config_source::ConfigSource;
 use super::credentials::Credentials;
 use super::file_checks::FileChecks;
 use super::handover::Handover;
@@ -128,14 +129,14 @@ pub(super) async fn run(
     let admin = Admin::new(node.clone(), store.clone().map(|store| store as _));
     let file_checks = FileChecks {
         admin: admin.clone(),
+        source: Arc::new(ConfigSource { file: args.config.clone(), flags: args.flags.clone() }),
         in_effect: in_effect.subscribe(),
         tls: credentials.tls(),
         store,
     };
     tasks.spawn(file_checks.clone().run());
 
-    let doctor =
-        doctor::router(node.clone(), file_checks.clone(), args.config.clone(), args.flags.clone());
+    let doctor = doctor::router(node.clone(), file_checks.clone());
     let (reload, reload_requests) = reload_route::router(node.clone());
     let mut served = listeners.serve(&config.admin, &admin, doctor.merge(reload), remover.clone());
     // The node runs even if standard output is closed.
@@ -154,8 +155,6 @@ pub(super) async fn run(
     // From here on, a reload can replace it.
     drop(config);
     let reloader = Arc::new(Reloader {
-        file: args.config.clone(),
-        flags: args.flags.clone(),
         node: node.clone(),
         admin,
         log_level: log.level(),

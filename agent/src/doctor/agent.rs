@@ -1,7 +1,6 @@
 //! The checks that a running agent does for `chitchat doctor`. Only the agent has the settings in
 //! effect and its environment, and can tell which files and names it can reach.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::routing::get;
@@ -13,32 +12,25 @@ use chitchat::tls::TlsConfig;
 use super::files::Examiner;
 use super::network::NodeFacts;
 use super::{Findings, Level, blocking, examine_seeds, examine_validity, fallback, files};
-use crate::agent::FileChecks;
-use crate::config::{Config, Flags};
+use crate::agent::{FileChecks, WITH_CHANGES};
+use crate::config::Config;
 
 pub(super) const PATH: &str = "/v1/doctor";
 /// The subject of findings about changes that are not in effect.
 pub(super) const PENDING: &str = "pending";
-/// Precedes the problems that those changes would add.
-pub(super) const WITH_CHANGES: &str = "with the pending changes, ";
 /// The subject of findings about the credentials in use that their files do not reveal.
 pub(super) const CREDENTIALS: &str = "credentials";
 
 /// Routes for the agent's socket. They check the TCP fallback, the configuration in effect, and the
 /// one that a reload would read.
-pub(crate) fn router(
-    node: ChitchatHandle,
-    checks: FileChecks,
-    file: Option<PathBuf>,
-    flags: Flags,
-) -> Router {
+pub(crate) fn router(node: ChitchatHandle, checks: FileChecks) -> Router {
     let prober = node.clone();
     let probe = async move || Json(fallback::probe(&prober).await.0);
 
     let examine = async move || {
         let mut findings = Findings::default();
-        let load = move || Config::load(file.as_deref(), &flags);
-        let loaded = files::read("configuration", load, &mut findings).await;
+        let source = Arc::clone(&checks.source);
+        let loaded = files::read("configuration", move || source.load(), &mut findings).await;
         let running = Arc::clone(&checks.in_effect.borrow());
         if let Some(loaded) = &loaded {
             let ids = (running.node.cluster_id(), running.node.node_id());

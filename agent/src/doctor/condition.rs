@@ -2,8 +2,8 @@
 
 use chitchat_admin::api::{self, NodeCondition, ProblemKind};
 
-use super::agent::WITH_CHANGES;
 use super::{Findings, Level};
+use crate::agent::WITH_CHANGES;
 use crate::client::Client;
 
 /// Returns the kinds of its problems.
