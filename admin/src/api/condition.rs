@@ -95,6 +95,8 @@ pub enum ProblemKind {
     Stale,
     /// The files of its secret or certificate have become unusable, so it could not restart.
     Credentials,
+    /// Its configuration file has become unusable, so it could not restart.
+    Configuration,
     /// A kind unknown to this version of the library.
     #[serde(other)]
     Other,

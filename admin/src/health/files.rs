@@ -31,6 +31,8 @@ pub enum Files {
     State,
     /// The secret, or the certificates, key and revocation lists.
     Credentials,
+    /// The configuration file, and the files to which its pending changes refer.
+    Configuration,
 }
 
 impl Files {
@@ -46,6 +48,11 @@ impl Files {
                 ProblemKind::Credentials,
                 "this node's credential files are not usable",
                 "correct them before the node restarts",
+            ),
+            Files::Configuration => (
+                ProblemKind::Configuration,
+                "the configuration is not usable",
+                "correct it before the node restarts",
             ),
         }
     }

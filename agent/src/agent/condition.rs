@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat::ChitchatHandle;
-use chitchat_admin::api::{Level, NodeCondition, ProblemKind};
+use chitchat_admin::api::{Level, NodeCondition, Problem, ProblemKind};
 use chitchat_admin::{Access, Admin};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -63,10 +63,10 @@ impl Reporter {
 }
 
 fn cannot_join(condition: &NodeCondition) -> bool {
-    use ProblemKind::{Credentials, Limits, Storage};
+    use ProblemKind::{Configuration, Credentials, Limits, Storage};
 
     let mut faults = condition.problems.iter().filter(|problem| problem.level == Level::Bad);
-    faults.any(|fault| !matches!(fault.kind, Credentials | Limits | Storage))
+    faults.any(|fault| !matches!(fault.kind, Configuration | Credentials | Limits | Storage))
 }
 
 /// Logs each kind of fault when it begins and when it ends. Returns the present ones.
@@ -97,7 +97,13 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
 
 fn status(condition: &NodeCondition, reload_error: Option<&str>) -> String {
     let ready = if condition.ready { "ready" } else { "not ready" };
-    let problem = condition.problems.first().map(|problem| format!(": {problem}"));
+    let repeats_reload = |problem: &Problem| {
+        let texts = problem.details.as_deref().zip(reload_error);
+        problem.kind == ProblemKind::Configuration
+            && texts.is_some_and(|(own, error)| own.ends_with(error))
+    };
+    let problem = condition.problems.iter().find(|problem| !repeats_reload(problem));
+    let problem = problem.map(|problem| format!(": {problem}"));
     let reload = reload_error.map(|error| format!("; the last reload failed: {error}"));
     printable(&format!("{ready}{}{}", problem.unwrap_or_default(), reload.unwrap_or_default()))
 }

@@ -33,7 +33,7 @@ pub(crate) struct FileChecks {
 }
 
 impl FileChecks {
-    /// Repeats both checks, so that one that hangs does not delay the other.
+    /// Repeats each check separately, so that one that hangs does not delay the others.
     pub(super) async fn run(self) {
         let repeat = async |is_needed: bool, name, check: fn(&FileChecks)| {
             if !is_needed {
@@ -48,9 +48,15 @@ impl FileChecks {
         };
 
         tokio::join!(
+            repeat(true, "checking the configuration", FileChecks::check_configuration),
             repeat(self.tls.is_some(), "checking the credentials", FileChecks::check_credentials),
             repeat(self.store.is_some(), "checking the state folder", FileChecks::check_state),
         );
+    }
+
+    pub(crate) fn check_configuration(&self) {
+        let config = Arc::clone(&self.in_effect.borrow());
+        set_file_fault(&self.admin, Files::Configuration, self.source.check(&config).err());
     }
 
     pub(crate) fn check_credentials(&self) {

@@ -60,7 +60,11 @@ async fn update_condition(checks: &FileChecks) {
         blocking::run(move || check(&checks))
     };
     // If they hang, so does the examination of the same files, which reports that.
-    let _ = tokio::join!(run(FileChecks::check_credentials), run(FileChecks::check_state));
+    let _ = tokio::join!(
+        run(FileChecks::check_configuration),
+        run(FileChecks::check_credentials),
+        run(FileChecks::check_state)
+    );
 }
 
 /// Adds the warnings that depend on the certificates of peers.

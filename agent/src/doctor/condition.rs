@@ -1,8 +1,8 @@
 //! Reports the node's own verdict on its condition.
 
-use chitchat_admin::api::{self, NodeCondition, ProblemKind};
+use chitchat_admin::api::{self, NodeCondition, Problem, ProblemKind};
 
-use super::{Findings, Level};
+use super::{Finding, Findings, Level};
 use crate::agent::WITH_CHANGES;
 use crate::client::Client;
 
@@ -27,12 +27,26 @@ pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<Pro
     }
 
     for problem in &problems {
+        if let Some(found) = findings.0.iter_mut().find(|found| has_found(found, problem)) {
+            found.text = problem.to_string();
+            continue;
+        }
+
         // Whoever asks the doctor has waited long enough for a seed.
         let is_fault = problem.level == api::Level::Bad || problem.kind == ProblemKind::Alone;
         let level = if is_fault { Level::Fault } else { Level::Warning };
         findings.add(level, subject(problem.kind), problem);
     }
     problems.iter().map(|problem| problem.kind).collect()
+}
+
+/// Whether the check of the configuration has found this problem too. It may have read another file.
+fn has_found(finding: &Finding, problem: &Problem) -> bool {
+    let details = problem.details.as_deref().filter(|_| problem.kind == ProblemKind::Configuration);
+    details.is_some_and(|details| {
+        finding.level == Level::Fault
+            && finding.text.contains(details.trim_start_matches(WITH_CHANGES))
+    })
 }
 
 fn subject(kind: ProblemKind) -> &'static str {
@@ -42,6 +56,7 @@ fn subject(kind: ProblemKind) -> &'static str {
         ProblemKind::Limits => "limits",
         ProblemKind::Stale => "staleness",
         ProblemKind::Storage => "state",
+        ProblemKind::Configuration => "configuration",
         ProblemKind::Expired | ProblemKind::Credentials => "certificate",
         ProblemKind::Stopped | ProblemKind::Other => "agent",
         _ => "peers",

@@ -93,6 +93,16 @@ pub(crate) fn check_in_use(config: &Config) -> Result<(), FileFault> {
     }
 }
 
+/// Like [`check_in_use`], for the directory that a restart would switch to.
+pub(crate) fn check_pending(config: &Config) -> Result<(), FileFault> {
+    // An agent starts without its default directory.
+    let Some(location) = Location::of(&config.state_dir).filter(|it| !it.is_default()) else {
+        return Ok(());
+    };
+    check_writable(location.shown()).map_err(|error| fault(&location, &error))?;
+    check_in_use(config)
+}
+
 /// The errors of this module name at most a file, and not its directory.
 fn fault(location: &Location, error: &io::Error) -> FileFault {
     FileFault { summary: error.to_string(), details: location.describe(error) }

@@ -25,7 +25,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) use check::{Inspection, check, check_in_use};
+pub(crate) use check::{Inspection, check, check_in_use, check_pending};
 use chitchat::tls::NodeTls;
 use contents::Contents;
 pub(crate) use directory::prepare_default_file;

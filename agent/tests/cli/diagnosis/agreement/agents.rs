@@ -34,9 +34,11 @@ pub(super) fn start(node: &str, folder: TempDir, args: &[&str]) -> Agent {
     }
 
     let mut command = without_privileges(["agent", "--json", "--cluster=test", "--node", node]);
-    command.args(["--admin-socket=admin.sock", "--state-dir=state"]);
+    command.args(["--admin-socket=admin.sock"]);
     command.args(["--admin-http=127.0.0.1:0", "--gossip-interval=50ms", &detecting()]);
-    command.env("CHITCHAT_CONFIG", "/dev/null");
+    if !args.contains(&"--config") {
+        command.args(["--config=/dev/null", "--state-dir=state"]);
+    }
     command.env("CHITCHAT_LISTEN", "127.0.0.1:0").args(args).current_dir(&folder);
     Agent::start_command(&mut command, folder)
 }

@@ -15,6 +15,7 @@ use crate::agent::Agent;
 enum Damage<'a> {
     Mode(u32),
     OwnedByRoot,
+    Missing,
     Content(&'a str),
 }
 
@@ -31,6 +32,11 @@ impl Damage<'_> {
                 chown(&file, Some(0), None).expect("changed");
                 Box::new(move || chown(&file, Some(before.uid()), None).expect("changed"))
             }
+            Damage::Missing => {
+                let moved = file.with_extension("moved");
+                fs::rename(&file, &moved).expect("moved");
+                Box::new(move || fs::rename(&moved, &file).expect("moved"))
+            }
             Damage::Content(content) => {
                 let original = fs::read(&file).expect("read");
                 fs::write(&file, content).expect("written");
@@ -44,12 +50,13 @@ impl Damage<'_> {
 type Case<'a> = (&'a str, Damage<'a>, &'a str, &'a str);
 
 const CONFIGURATION: &str = "chitchat.toml";
+const SETTINGS: &str = "secret_file = 'secret'\nstate_dir = 'state'";
 
 /// An agent with a stored key, and its peer, without which the page would warn.
 fn start_pair() -> [Agent; 2] {
     let secret = generate_secret().expect("a secret");
     let folder = folder_with(&secret);
-    fs::write(folder.path().join(CONFIGURATION), "secret_file = 'secret'").expect("written");
+    fs::write(folder.path().join(CONFIGURATION), SETTINGS).expect("written");
 
     let agent = start("a", folder, &["--config", CONFIGURATION]);
     let peer = start("b", folder_with(&secret), &[SECRET, "--seeds", agent.addr()]);
@@ -77,7 +84,7 @@ async fn check_cases(displays: &mut Displays, cases: &[Case<'_>], private: &[&st
 
 #[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
 pub(super) async fn check(displays: &mut Displays) {
-    use Damage::{Content, Mode, OwnedByRoot};
+    use Damage::{Content, Missing, Mode, OwnedByRoot};
 
     let with_path = [
         ("secret", Content("too short"), "credentials", "secret 1 in"),
@@ -98,6 +105,20 @@ pub(super) async fn check(displays: &mut Displays) {
         eprintln!("skipped: only root can give a file to another user");
     }
     check_cases(displays, &cases, &["state directory state"]).await;
+
+    let other_secret = SETTINGS.replace("'secret'", "'confidential'");
+    let other_state = SETTINGS.replace("'state'", "'secret/confidential'");
+    let cases = [
+        (Missing, "no such file"),
+        (Mode(0), "permission denied"),
+        (Content("[confidential"), "invalid toml"),
+        (Content("confidential = 1"), "there is no setting"),
+        (Content(""), "needs a shared secret"),
+        (Content(&other_secret), "with the pending changes"),
+        (Content(&other_state), "not a directory"),
+    ];
+    let cases = cases.map(|(damage, cause)| (CONFIGURATION, damage, "configuration", cause));
+    check_cases(displays, &cases, &[CONFIGURATION, "confidential"]).await;
 
     check_revocation(displays).await;
 }
