@@ -17,13 +17,21 @@ static THREADS: Semaphore = Semaphore::const_new(64);
 pub(super) async fn run<T: Send + 'static>(
     check: impl FnOnce() -> T + Send + 'static,
 ) -> Option<io::Result<T>> {
+    Some(wait_for(run_blocking(check)).await?.flatten())
+}
+
+/// Like [`run`], for a check that starts its thread itself.
+pub(super) async fn wait_for<T: Send + 'static>(
+    check: impl Future<Output = T> + Send + 'static,
+) -> Option<io::Result<T>> {
     let running = async {
         let permit = THREADS.acquire().await;
-        let check = move || {
+        // The task outlasts the timeout, so that the permit lasts as long as the thread.
+        let task = tokio::spawn(async move {
             let _permit = permit;
-            check()
-        };
-        run_blocking(check).await
+            check.await
+        });
+        task.await.map_err(io::Error::other)
     };
     timeout(PATIENCE, running).await.ok()
 }

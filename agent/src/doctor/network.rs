@@ -1,13 +1,12 @@
 //! Checks the names of seeds, and ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chitchat::__internal::LookupTrouble;
-use chitchat::transport::canonical;
+use chitchat::__internal::{LookupTrouble, look_up};
 
 use super::{Findings, Level, blocking};
 use crate::config::{Config, Transport};
@@ -96,21 +95,9 @@ pub(super) async fn examine_seeds(
 }
 
 /// `None` if there is no answer in time.
-async fn lookup(seed: String) -> Option<io::Result<Vec<SocketAddr>>> {
-    if let Ok(addr) = seed.parse() {
-        return Some(Ok(vec![canonical(addr)]));
-    }
-    Some(blocking::run(move || resolve(&seed)).await?.unwrap_or_else(Err))
-}
-
-/// Like the node, this ignores the unspecified address, which some resolvers return for blocked
-/// names. The ports are 0.
-fn resolve(seed: &str) -> io::Result<Vec<SocketAddr>> {
-    // With its brackets, the resolver would not understand `[fe80::1%eth0]`.
-    let host = seed.rsplit_once(':').map_or(seed, |(host, _)| host).trim_matches(['[', ']']);
-    let addrs = (host, 0).to_socket_addrs()?;
-    let addrs: Vec<_> = addrs.map(canonical).filter(|addr| !addr.ip().is_unspecified()).collect();
-    if addrs.is_empty() { Err(io::Error::other("the name has no addresses")) } else { Ok(addrs) }
+async fn lookup(seed: String) -> Option<Result<BTreeSet<SocketAddr>, String>> {
+    let answer = blocking::wait_for(async move { look_up(&seed).await }).await?;
+    Some(answer.unwrap_or_else(|error| Err(error.to_string())))
 }
 
 /// If no agent is running, checks whether one could listen on the configured addresses.

@@ -288,7 +288,11 @@ impl Lookup {
 }
 
 /// Returns all addresses of `host:port`, waiting for as long as the system's resolver takes.
-pub(crate) async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
+///
+/// # Errors
+///
+/// Returns the reason if there is no address that can be dialled.
+pub async fn look_up(name: &str) -> Result<BTreeSet<SocketAddr>, String> {
     if name.parse::<SocketAddr>().is_err()
         && let Some(zone) = NamedZone::parse(name)
     {
