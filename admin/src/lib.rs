@@ -45,6 +45,7 @@ pub mod __internal {
     pub use crate::duration::{format_duration, parse_duration};
     pub use crate::headers::{HELD_FOR, HOLDER, INTENT, Intent, MAX_KEY_LEN, MAX_VALUE_LEN};
     pub use crate::health::files::{FileFault, Files};
+    pub use crate::health::lookups::unresolved_seed;
     pub use crate::routes::values::follower::{Follower, Update};
 
     /// Lets `apply` write configured keys to the node, in place of what clients have stored. Blocks

@@ -97,6 +97,8 @@ pub enum ProblemKind {
     Credentials,
     /// Its configuration file has become unusable, so it could not restart.
     Configuration,
+    /// The name of a seed does not resolve, or only slowly.
+    Unresolved,
     /// A kind unknown to this version of the library.
     #[serde(other)]
     Other,

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use chitchat::__internal::{join_stage, missing_stored_peers, silent_seeds, stored_seeds};
+use chitchat::__internal::{
+    LookupTrouble, join_stage, missing_stored_peers, silent_seeds, stored_seeds,
+};
 use chitchat::protocol::JoinStage;
 use chitchat::transport::TransportStats;
 use chitchat::{CloseReason, ClusterStateSnapshot, NodeHealth, NodeId, Stats};
@@ -58,6 +60,9 @@ pub(super) struct Facts<'a> {
     pub(super) missing_peers: BTreeSet<String>,
     /// The node has met no peer since its start, and waits for no configured seed.
     pub(super) has_only_stored_peers: bool,
+    /// The seeds whose lookups fail or are slow. It is left empty for writes, whose verdict does not
+    /// depend on it.
+    pub(super) lookup_troubles: BTreeMap<Arc<str>, LookupTrouble>,
     pub(super) busy_seed: Option<SocketAddr>,
     /// Why a seed cannot be reached and what to do, if the transport has reported both.
     pub(super) seed_failure: Option<String>,
@@ -104,6 +109,7 @@ impl Facts<'_> {
             stored_peers,
             missing_peers,
             has_only_stored_peers,
+            lookup_troubles: BTreeMap::new(),
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.time_awake(&stats),

@@ -6,6 +6,7 @@
 
 mod facts;
 pub(crate) mod files;
+pub(crate) mod lookups;
 pub(crate) mod rejections;
 mod verdict;
 
@@ -15,7 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use chitchat::__internal::{join_stage, missing_stored_peers, reach_stage, stale_replicas};
+use chitchat::__internal::{
+    join_stage, lookup_troubles, missing_stored_peers, reach_stage, stale_replicas,
+};
 use chitchat::protocol::JoinStage;
 use chitchat::{ChitchatHandle, Error, NodeId, Stats};
 use tokio::time::Instant;
@@ -65,7 +68,8 @@ impl Checkup {
             reported: self.file_faults.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         };
         let stale = stale_replicas(&self.node, verdict::MAX_NAMED);
-        Facts::gather(self).condition(access, &self.oversized(), &stale, faults)
+        let facts = Facts { lookup_troubles: lookup_troubles(&self.node), ..Facts::gather(self) };
+        facts.condition(access, &self.oversized(), &stale, faults)
     }
 
     pub(crate) fn set_file_fault(&self, files: Files, fault: Option<FileFault>) {

@@ -11,6 +11,7 @@ use chitchat::{NodeHealth, NodeId, NodeState, NodeStatus};
 
 use super::facts::{ALONE_AFTER, Facts, LastReply};
 use super::files::{FileFault, Files};
+use super::lookups;
 use crate::access::Access;
 use crate::api::{Level, NodeCondition, Problem, ProblemKind};
 use crate::health::rejections::Cause;
@@ -98,6 +99,11 @@ impl Facts<'_> {
         findings.extend(oversized.iter().take(MAX_NAMED).map(oversized_state));
         findings.extend(faults.findings(access));
         findings.extend(stale.iter().map(|replica| stale_replica(replica, access)));
+
+        // A name that does not resolve explains why the node is alone, so it precedes that.
+        let alone = findings.iter().position(|finding| finding.problem.kind == ProblemKind::Alone);
+        let position = alone.unwrap_or(findings.len());
+        findings.splice(position..position, self.unresolved_seeds());
 
         findings.sort_by_key(|finding| !finding.blocks);
         let ready = findings.iter().all(|finding| !finding.blocks);
@@ -224,6 +230,13 @@ impl Facts<'_> {
         Some(finding.details(listed(&names)).blocks(false))
     }
 
+    fn unresolved_seeds(&self) -> impl Iterator<Item = Finding> {
+        let troubles = self.lookup_troubles.iter();
+        let problems = troubles
+            .filter_map(|(seed, trouble)| lookups::problem(seed, trouble, self.lists_live_peer));
+        problems.take(MAX_NAMED).map(|problem| Finding { problem, blocks: false })
+    }
+
     fn expiry(&self) -> Option<Finding> {
         let remedy = "issue a new one, and check this host's clock";
         self.has_expired.then(|| {
@@ -297,7 +310,17 @@ impl Facts<'_> {
         if !stored.is_empty() {
             details = format!("{details}; stored peers: {}", listed(&stored));
         }
-        let remedy = self.seed_advice("a seed", &configured);
+
+        let is_unresolved = |seed: &String| {
+            self.lookup_troubles.get(seed.as_str()).is_some_and(lookups::prevents_contact)
+        };
+        let (unresolved, contacted): (Vec<_>, Vec<_>) =
+            configured.into_iter().partition(is_unresolved);
+        let remedy = if contacted.is_empty() && !unresolved.is_empty() {
+            "make sure that the name of a seed resolves on this host".to_owned()
+        } else {
+            self.seed_advice("a seed", &contacted)
+        };
         self.alone("no seed has responded", &remedy).details(details)
     }
 

@@ -13,15 +13,13 @@ use crate::routes::view::Brief;
 /// The node concerned, the severity, and the text.
 type Entry = (Option<String>, Level, String);
 
-/// Returns the entry and its cause. `None` if it does not matter to operators.
+/// Returns the entry and its cause. `None` if it does not matter to operators, or if the node's
+/// condition shows it for as long as it lasts, as with a seed that does not resolve.
 pub(crate) fn entry(notice: &OperatorNotice) -> Option<(Cause, TimelineEntry)> {
     let (node_id, level, text) = match notice {
         OperatorNotice::Node(notice) => of_node(notice)?,
         OperatorNotice::Transport(Report::Credentials(report)) => of_credentials(report)?,
         OperatorNotice::Transport(report) => of_peer(report)?,
-        OperatorNotice::SeedUnresolved { seed, error } => {
-            (None, Warning, format!("cannot resolve seed {seed}: {error}"))
-        }
         _ => return None,
     };
 

@@ -63,10 +63,12 @@ impl Reporter {
 }
 
 fn cannot_join(condition: &NodeCondition) -> bool {
-    use ProblemKind::{Configuration, Credentials, Limits, Storage};
+    use ProblemKind::{Configuration, Credentials, Limits, Storage, Unresolved};
 
     let mut faults = condition.problems.iter().filter(|problem| problem.level == Level::Bad);
-    faults.any(|fault| !matches!(fault.kind, Configuration | Credentials | Limits | Storage))
+    faults.any(|fault| {
+        !matches!(fault.kind, Configuration | Credentials | Limits | Storage | Unresolved)
+    })
 }
 
 /// Logs each kind of fault when it begins and when it ends. Returns the present ones.
@@ -79,6 +81,8 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
             // Files that are replaced one by one do not match in between. The library logs it if
             // that lasts.
             ProblemKind::Credentials => false,
+            // The library logs when it begins and ends.
+            ProblemKind::Unresolved => false,
             // Unlike the other warnings, this is no part of a normal start.
             ProblemKind::Stale => true,
             _ => problem.level == Level::Bad,

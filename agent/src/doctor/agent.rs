@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::routing::get;
 use axum::{Json, Router};
-use chitchat::__internal::lookup_troubles;
+use chitchat::__internal::{lookup_troubles, repeat_lookups};
 use chitchat::ChitchatHandle;
 use chitchat::tls::TlsConfig;
 
@@ -40,6 +40,11 @@ pub(crate) fn router(node: ChitchatHandle, checks: FileChecks) -> Router {
         // `live_nodes` includes this node.
         let has_live_peer = node.snapshot().live_nodes().nth(1).is_some();
         let facts = NodeFacts { troubles: lookup_troubles(&node), has_live_peer };
+        if !facts.troubles.is_empty() {
+            // Otherwise, the live page could show a problem for long after this has found it fixed.
+            repeat_lookups(&node);
+        }
+
         let examination = files::examine(&running, Examiner::Agent, &mut findings);
         tokio::join!(examination, update_condition(&checks));
         examine_credentials(checks.tls.as_ref(), &mut findings);

@@ -6,8 +6,12 @@ use super::{Finding, Findings, Level};
 use crate::agent::WITH_CHANGES;
 use crate::client::Client;
 
-/// Returns the kinds of its problems.
-pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<ProblemKind> {
+/// Returns the kinds of its problems. `has_agent_checked` says whether `findings` has the agent's own.
+pub(super) async fn examine(
+    client: &Client,
+    has_agent_checked: bool,
+    findings: &mut Findings,
+) -> Vec<ProblemKind> {
     let problems = match client.get("/v1/condition").await {
         Ok(NodeCondition { problems, .. }) => problems,
         Err(error) => {
@@ -27,6 +31,10 @@ pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<Pro
     }
 
     for problem in &problems {
+        // The agent's lookups for these findings are more recent than those of its node.
+        if has_agent_checked && problem.kind == ProblemKind::Unresolved {
+            continue;
+        }
         if let Some(found) = findings.0.iter_mut().find(|found| has_found(found, problem)) {
             found.text = problem.to_string();
             continue;
@@ -40,9 +48,11 @@ pub(super) async fn examine(client: &Client, findings: &mut Findings) -> Vec<Pro
     problems.iter().map(|problem| problem.kind).collect()
 }
 
-/// Whether the check of the configuration has found this problem too. It may have read another file.
+/// Whether the check of the configuration or its seeds has found this problem too. It may have read
+/// another file than the agent.
 fn has_found(finding: &Finding, problem: &Problem) -> bool {
-    let details = problem.details.as_deref().filter(|_| problem.kind == ProblemKind::Configuration);
+    let is_checked = matches!(problem.kind, ProblemKind::Configuration | ProblemKind::Unresolved);
+    let details = problem.details.as_deref().filter(|_| is_checked);
     details.is_some_and(|details| {
         finding.level == Level::Fault
             && finding.text.contains(details.trim_start_matches(WITH_CHANGES))
@@ -56,6 +66,7 @@ fn subject(kind: ProblemKind) -> &'static str {
         ProblemKind::Limits => "limits",
         ProblemKind::Stale => "staleness",
         ProblemKind::Storage => "state",
+        ProblemKind::Unresolved => "seeds",
         ProblemKind::Configuration => "configuration",
         ProblemKind::Expired | ProblemKind::Credentials => "certificate",
         ProblemKind::Stopped | ProblemKind::Other => "agent",

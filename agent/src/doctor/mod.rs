@@ -126,12 +126,13 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
         client.request_with_lookups::<Vec<Finding>>(Method::GET, agent::PATH).await.ok()
     };
 
+    let mut has_agent_checked = false;
     // Prefer the agent's own check, because only it has its flags and environment variables.
     if args.config.is_none()
         && let Some(of_agent) = ask_agent().await
     {
         findings.0.extend(of_agent);
-        config = None;
+        (config, has_agent_checked) = (None, true);
     } else if let Some(loaded) = &loaded {
         let running = nodes.as_ref().ok().map(|nodes| (&*nodes.cluster_id, &*nodes.self_node_id));
         let (of_agent, ()) = tokio::join!(ask_agent(), examine_file(loaded, running, findings));
@@ -151,7 +152,7 @@ async fn examine(args: &DoctorArgs, findings: &mut Findings) {
     match nodes {
         Ok(nodes) => {
             families::examine(&client, findings).await;
-            let problems = condition::examine(&client, findings).await;
+            let problems = condition::examine(&client, has_agent_checked, findings).await;
             fallback::examine(&client, &nodes, findings).await;
             node::examine(&client, &problems, nodes, findings).await;
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::__internal::{LookupTrouble, look_up};
+use chitchat_admin::__internal::unresolved_seed;
 
 use super::{Findings, Level, blocking};
 use crate::config::{Config, Transport};
@@ -56,14 +57,16 @@ pub(super) async fn examine_seeds(
                 are_resolved = false;
                 // The node waits longer than this check, so it is only a fault if its own lookups
                 // fail too.
-                let is_failing = trouble == Some(&LookupTrouble::Failing);
+                let is_failing = matches!(trouble, Some(LookupTrouble::Failing { .. }));
                 let text = format!(
                     "resolving {seed:?} timed out after {}; check the name servers",
                     brief(took)
                 );
                 findings.add(if is_failing { unresolved } else { Level::Warning }, "seeds", text);
             }
-            Some(Ok(_)) if took < SLOW_LOOKUP && trouble == Some(&LookupTrouble::Slow) => {
+            Some(Ok(_))
+                if took < SLOW_LOOKUP && matches!(trouble, Some(LookupTrouble::Slow { .. })) =>
+            {
                 are_resolved = false;
                 let text = format!(
                     "the node's last lookup of {seed:?} is stuck or was slow; wait for the next \
@@ -81,8 +84,7 @@ pub(super) async fn examine_seeds(
             }
             Some(Err(reason)) => {
                 are_resolved = false;
-                let text = format!("cannot resolve {seed:?}: {reason}; check the name in `seeds`");
-                findings.add(unresolved, "seeds", text);
+                findings.add(unresolved, "seeds", unresolved_seed(seed, &reason));
             }
         }
     }

@@ -10,22 +10,42 @@ use crate::shared::seeds::{Seed, pass_facts};
 use crate::types::error::Error;
 
 /// A problem with the DNS lookups of a seed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LookupTrouble {
     /// The last lookup failed.
-    Failing,
+    Failing {
+        /// Its error.
+        error: Arc<str>,
+        /// Whether lookups have failed for long enough to be logged.
+        is_lasting: bool,
+    },
     /// The last lookup was slow, or is still running.
-    Slow,
+    Slow {
+        /// Whether any lookup has succeeded.
+        has_addrs: bool,
+    },
+}
+
+impl LookupTrouble {
+    fn of(seed: &Seed) -> Option<LookupTrouble> {
+        match seed.error.clone() {
+            Some(error) => Some(Self::Failing { error, is_lasting: seed.is_failure_reported }),
+            None => seed.is_slow.then_some(Self::Slow { has_addrs: !seed.addrs.is_empty() }),
+        }
+    }
 }
 
 /// Returns the seeds whose lookups are failing or slow.
 #[must_use]
 pub fn lookup_troubles(node: &ChitchatHandle) -> BTreeMap<Arc<str>, LookupTrouble> {
     let core = node.shared().core_even_if_closed();
-    let troubled = core.seeds.by_name.iter().filter(|(_, seed)| seed.is_failing() || seed.is_slow);
-    let trouble =
-        |seed: &Seed| if seed.is_failing() { LookupTrouble::Failing } else { LookupTrouble::Slow };
-    troubled.map(|(name, seed)| (Arc::clone(name), trouble(seed))).collect()
+    let seeds = core.seeds.by_name.iter();
+    seeds.filter_map(|(name, seed)| Some((Arc::clone(name), LookupTrouble::of(seed)?))).collect()
+}
+
+/// Makes the node look up its seeds now, instead of after its current pause.
+pub fn repeat_lookups(node: &ChitchatHandle) {
+    node.shared().seeds_changed.notify_one();
 }
 
 /// Marks the seeds that were `stored` as peers before a restart. They are optional, unless they are

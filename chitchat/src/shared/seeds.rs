@@ -43,6 +43,8 @@ pub(crate) struct Seed {
     pub(crate) addrs: BTreeSet<SocketAddr>,
     /// The start of the first lookup that has failed since the last success.
     pub(crate) failing_since: Option<Instant>,
+    /// The error of the latest of those lookups.
+    pub(crate) error: Option<Arc<str>>,
     /// Whether those failures have been reported.
     pub(crate) is_failure_reported: bool,
     /// Whether a slow lookup has been reported, and no quick one has followed.

@@ -253,7 +253,7 @@ impl Lookup {
         let Some(seed) = self.seed(&mut core) else { return };
 
         seed.asked_at = Some(self.started_at);
-        seed.failing_since = None;
+        (seed.failing_since, seed.error) = (None, None);
         let was_reported = std::mem::take(&mut seed.is_failure_reported);
         if seed.addrs != *addrs {
             seed.addrs.clone_from(addrs);
@@ -273,6 +273,7 @@ impl Lookup {
         let Ok(mut core) = self.shared.core() else { return };
         let Some(seed) = self.seed(&mut core) else { return };
 
+        seed.error = Some(error.into());
         let failing_since = *seed.failing_since.get_or_insert(self.started_at);
         if seed.is_failure_reported || failing_since.elapsed() < FAILURE_GRACE {
             return;

@@ -12,7 +12,7 @@ use chitchat_transport::memory::{Conditions, MemoryNetwork};
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use crate::handle::seeds::{LookupTrouble, lookup_troubles, mark_stored_peers};
+use crate::handle::seeds::{LookupTrouble, lookup_troubles, mark_stored_peers, repeat_lookups};
 use crate::shared::seeds::observe_report;
 use crate::{ChitchatConfig, ChitchatHandle, Notice, OperatorNotice};
 
@@ -151,6 +151,25 @@ async fn each_lasting_failure_is_reported_once_after_ten_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failure_keeps_its_error_until_a_lookup_succeeds() {
+    let node = start(&MemoryNetwork::new(1), 2, &[NAME]).await;
+    let error = io::Error::from(io::ErrorKind::NotFound).to_string();
+    let failing = |is_lasting| LookupTrouble::Failing { error: error.as_str().into(), is_lasting };
+
+    next_failure(&node).await;
+    assert_eq!(lookup_troubles(&node)[NAME], failing(false));
+    sleep(seconds(100)).await;
+    next_failure(&node).await;
+    assert_eq!(lookup_troubles(&node)[NAME], failing(true));
+
+    // The pause between lookups has grown to the interval.
+    publish(NAME, &[1], Duration::ZERO);
+    repeat_lookups(&node);
+    sleep(seconds(1)).await;
+    assert!(lookup_troubles(&node).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn contact_awaits_a_slow_answer() {
     let network = MemoryNetwork::new(1);
     publish(NAME, &[1], seconds(40));
@@ -170,7 +189,7 @@ async fn a_lookup_that_hangs_delays_no_other_name_and_a_further_one_replaces_it(
     publish(OTHER_NAME, &[1], Duration::ZERO);
     timeout(seconds(3), node.joined()).await.expect("it joins").unwrap();
     sleep(seconds(3)).await;
-    assert_eq!(lookup_troubles(&node)[NAME], LookupTrouble::Slow);
+    assert_eq!(lookup_troubles(&node)[NAME], LookupTrouble::Slow { has_addrs: false });
     sleep(seconds(30)).await;
     assert!(lookup_troubles(&node).is_empty());
     for _ in 0..100 {

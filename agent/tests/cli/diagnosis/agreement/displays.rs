@@ -20,7 +20,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Other nodes keep running in the meantime.
-    async fn run(&self, args: &[&str]) -> Ended {
+    pub(super) async fn run(&self, args: &[&str]) -> Ended {
         let mut command = chitchat(args);
         command.arg(&self.flag);
         spawn_blocking(move || run(&mut command)).await.expect("it ends")

@@ -4,6 +4,7 @@ mod agents;
 mod displays;
 mod files;
 mod in_memory;
+mod seeds;
 
 use std::collections::BTreeSet;
 
@@ -30,6 +31,7 @@ async fn all_displays_agree_on_each_problem_and_on_each_cause_of_a_status() {
 
     agents::check(&mut displays).await;
     files::check(&mut displays).await;
+    seeds::check(&mut displays).await;
     if is_full_run() {
         in_memory::check(&mut displays).await;
         assert_eq!(displays.problems, variants("ProblemKind"));
