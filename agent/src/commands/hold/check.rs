@@ -37,7 +37,7 @@ pub(super) struct CheckArgs {
     check: Option<Endpoint>,
     /// Set the key only while this shell command exits with code 0.
     ///
-    /// If it fails, the last line of its standard error is logged.
+    /// If it fails, the first and last lines of its standard error are logged.
     #[arg(long, value_name = "SCRIPT", value_parser = script, group = "any_check")]
     check_command: Option<String>,
     /// Time between checks.

@@ -135,7 +135,7 @@ fn a_connection_of_the_check_to_itself_neither_passes_nor_blocks_the_port() {
 }
 
 #[test]
-fn a_changed_reason_is_logged_with_the_last_line_of_standard_error() {
+fn a_changed_reason_is_logged_with_the_first_and_last_lines_of_standard_error() {
     let agent = Agent::start("a", &[]);
     let folder = crate::short_folder();
     let file = folder.path().join("reason");
@@ -145,9 +145,10 @@ fn a_changed_reason_is_logged_with_the_last_line_of_standard_error() {
     hold.log_line("exit status: 1: starting\n");
 
     // More than a pipe holds.
-    fs::write(&file, "noise\n".repeat(20_000) + "no \x1b database\n\n").expect("written");
+    let noise = "noise\n".repeat(20_000);
+    fs::write(&file, format!("\nthe cause\r\n{noise}no \x1b database\n\n")).expect("written");
 
-    hold.log_line("until the check passes: exit status: 1: no \\u{1b} database\n");
+    hold.log_line("until the check passes: exit status: 1: the cause ... no \\u{1b} database\n");
 }
 
 #[test]
