@@ -223,6 +223,18 @@ pub fn ca_ancestors(credentials: &Credentials) -> &BTreeMap<String, BTreeSet<Str
     &credentials.generation.ancestors
 }
 
+/// Numbers the configured CAs, by fingerprint. Certificates that accept the same chains, as those
+/// of a CA that was renewed with its key and name, get the same number.
+#[must_use]
+pub fn ca_numbers(credentials: &Credentials) -> BTreeMap<String, usize> {
+    let cas = &credentials.generation.trust.cas;
+    let scopes = || cas.anchors.iter().zip(cas.anchor_infos.iter().map(|info| &info.pinned));
+    let number = |scope| scopes().take_while(|other| *other != scope).count();
+
+    let fingerprints = cas.anchor_infos.iter().map(|info| info.fingerprint.clone());
+    fingerprints.zip(scopes().map(number)).collect()
+}
+
 impl fmt::Debug for Credentials {
     /// Omits the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

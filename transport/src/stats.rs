@@ -76,6 +76,10 @@ pub struct TransportStats {
     #[doc(hidden)]
     #[serde(skip)]
     pub ca_ancestors: BTreeMap<String, BTreeSet<String>>,
+    /// A number for each configured CA, by fingerprint. A renewed CA's certificates share theirs.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub ca_numbers: BTreeMap<String, usize>,
     /// A path that was found to drop large packets within the last five minutes.
     pub small_mtu: Option<SmallMtu>,
     /// Bytes in send queues.

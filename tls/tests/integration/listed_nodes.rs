@@ -1,9 +1,11 @@
 //! CA files that list the nodes' own certificates.
 
 use std::assert_matches;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
+use chitchat_tls::__internal::ca_numbers;
 use chitchat_tls::{NodeTls, TlsConfig, TlsMaterial, node_san};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -138,5 +140,18 @@ fn the_template_decides_whether_an_unmarked_certificate_names_a_node() {
         let config = TlsConfig::builder().der(material).san_template(template).build().unwrap();
 
         assert_eq!(config.bind(CLUSTER, "a").is_ok(), can_issue, "{name}");
+    }
+}
+
+#[test]
+fn a_renewed_certificate_stands_in_for_the_old_one_only_if_it_is_a_ca() {
+    for (marking, expected) in [(MARKED_AS_CA, 2), (IsCa::ExplicitNoCa, 3)] {
+        let (a, mut b) = (Party::new("a", IsCa::ExplicitNoCa), Party::new("b", marking));
+        let (own, new) = (a.signed_by(&a), b.signed_by(&b));
+        b.params.not_after = in_days(1).into();
+
+        let numbers = ca_numbers(&a.node(&own, &[&own, &new, &b.signed_by(&b)]).current());
+
+        assert_eq!(BTreeSet::from_iter(numbers.into_values()).len(), expected);
     }
 }

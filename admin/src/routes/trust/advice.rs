@@ -13,11 +13,20 @@ pub(super) fn advise(tallies: &[Tally], total: usize) -> (Level, String) {
     let issuers = Vec::from_iter(issuers);
     let has_secret = authorities.iter().any(|authority| authority.is_secret);
 
-    if let Some(rejected) = issuers.iter().find(|issuer| !issuer.some_distrusting.is_empty()) {
-        let (count, name) = (total - rejected.trusted_by - rejected.trust_unknown, &rejected.name);
-        let place = if rejected.is_secret { "secrets" } else { "CA files" };
+    if let Some(rejected) = tallies.iter().find(|tally| tally.is_issuer && tally.rejected_by > 0) {
+        let (count, name) = (rejected.rejected_by, &rejected.authority.name);
+        let place = if rejected.authority.is_secret { "secrets" } else { "CA files" };
         let problem = format!("{count} of {total} nodes reject certificates of {name}");
         return (Level::Bad, format!("{problem}: add it to their {place}"));
+    }
+
+    if let Some(renewed) = tallies.iter().find(|it| it.is_issuer && it.renewal_trusted_by > 0) {
+        let (count, name) = (renewed.renewal_trusted_by, &renewed.authority.name);
+        let advice = format!(
+            "{count} of {total} nodes lack {name}, but trust a CA with the same name. If both have \
+             the same key, give all nodes the newer one; otherwise, give them both"
+        );
+        return (Level::Warning, advice);
     }
 
     if let Some(Authority { trust_unknown, name, .. }) =

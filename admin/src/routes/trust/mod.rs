@@ -22,6 +22,8 @@ use crate::routes::view::{View, certificate};
 const SECRET_SUBJECT: &str = "CN=chitchat secret ";
 /// The members that are named for each authority.
 const MAX_NAMED: usize = 3;
+/// An announcement has room for this many bytes of each subject, even with a full list of CAs.
+const MIN_TRUNCATED_LEN: usize = 32;
 
 /// A live member, and what it has announced.
 struct Member {
@@ -32,6 +34,19 @@ struct Member {
 impl Member {
     fn trusts(&self, fingerprint: &str) -> bool {
         self.certificate.as_ref().is_some_and(|it| it.trusted_cas.contains_key(fingerprint))
+    }
+
+    /// Whether it trusts a certificate that may be of the same CA as this one.
+    ///
+    /// Members do not announce keys, so only names can be compared, unless this node's CA file has
+    /// both certificates.
+    fn may_trust_renewal(&self, fingerprint: &str, subject: &str, own: &TransportStats) -> bool {
+        let number = own.ca_numbers.get(fingerprint);
+        let mut trusted = self.certificate.iter().flat_map(|it| &it.trusted_cas);
+        trusted.any(|(other, other_subject)| match number.zip(own.ca_numbers.get(other)) {
+            Some((number, other_number)) => number == other_number,
+            None => may_be_same_subject(subject, other_subject),
+        })
     }
 
     /// Whether it may trust more CAs than it announces.
@@ -52,10 +67,15 @@ impl Member {
     }
 }
 
-/// An authority, and whether it is the nearest one in any member's chain.
+/// An authority, and what else the advice depends on.
 struct Tally {
     authority: Authority,
+    /// Whether it is the nearest one in any member's chain.
     is_issuer: bool,
+    /// The number of members that trust neither it nor a possible renewal of it.
+    rejected_by: usize,
+    /// The number of members that only trust a possible renewal of it.
+    renewal_trusted_by: usize,
 }
 
 /// `GET /v1/trust`
@@ -100,7 +120,7 @@ fn summarize(members: &[Member], absent_nodes: Vec<String>, own: &TransportStats
 
     let tally = |(fingerprint, subject)| tally(fingerprint, subject, members, own);
     let mut tallies = Vec::from_iter(subjects.into_iter().map(tally));
-    tallies.sort_by_key(|Tally { authority, is_issuer }| {
+    tallies.sort_by_key(|Tally { authority, is_issuer, .. }| {
         Reverse((authority.used_by, authority.trusted_by, *is_issuer))
     });
 
@@ -127,6 +147,7 @@ fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportSt
         }
     };
 
+    let (mut rejected_by, mut renewal_trusted_by) = (0, 0);
     for member in members {
         if member.trusts(fingerprint) {
             authority.trusted_by += 1;
@@ -134,6 +155,11 @@ fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportSt
             authority.trust_unknown += 1;
         } else {
             name(&mut authority.some_distrusting, member);
+            if member.may_trust_renewal(fingerprint, subject, own) {
+                renewal_trusted_by += 1;
+            } else {
+                rejected_by += 1;
+            }
         }
 
         if member.chain(own).any(|ca| ca == fingerprint) {
@@ -143,7 +169,14 @@ fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportSt
     }
 
     let is_issuer = members.iter().any(|member| member.issuer() == Some(fingerprint));
-    Tally { authority, is_issuer }
+    Tally { authority, is_issuer, rejected_by, renewal_trusted_by }
+}
+
+/// Members truncate subjects to different lengths, depending on how many CAs they announce.
+fn may_be_same_subject(one: &str, other: &str) -> bool {
+    let is_start_of =
+        |start: &str, whole: &str| start.len() >= MIN_TRUNCATED_LEN && whole.starts_with(start);
+    one == other || is_start_of(one, other) || is_start_of(other, one)
 }
 
 fn new_authority(fingerprint: &str, subject: &str) -> Authority {
@@ -187,6 +220,9 @@ mod tests {
 
     const OLD_CA: Ca = ("3F:2A:11", "CN=old, O=example");
     const NEW_CA: Ca = ("AA:01:22", "CN=new");
+    /// [`OLD_CA`] in another certificate, and with another key.
+    const RENEWED_CA: Ca = ("55:00:44", OLD_CA.1);
+    const REKEYED_CA: Ca = ("66:00:55", OLD_CA.1);
     /// An intermediate CA that [`OLD_CA`] has issued.
     const MIDDLE_CA: Ca = ("77:00:33", "CN=middle");
     const OLD_SECRET: Ca = ("3F:2A:11", "CN=chitchat secret 1111111100000000");
@@ -206,6 +242,11 @@ mod tests {
 
         let mut own = TransportStats::default();
         own.trust_anchors = members[0].iter().map(|ca| (ca.0.into(), ca.1.into())).collect();
+        let number = |ca| {
+            let original = if ca == RENEWED_CA { OLD_CA } else { ca };
+            usize::from_str_radix(&original.0.replace(':', ""), 16).expect("a fingerprint")
+        };
+        own.ca_numbers = members[0].iter().map(|ca| (ca.0.into(), number(*ca))).collect();
         if members[0].contains(&MIDDLE_CA) && members[0].contains(&OLD_CA) {
             own.ca_ancestors.insert(MIDDLE_CA.0.into(), [OLD_CA.0.into()].into());
         }
@@ -239,6 +280,28 @@ mod tests {
         assert_advice(&[&[new, old], &[old, new]], Level::Warning, "drop none yet");
         assert_advice(&[&[new, old], &[new, old]], Level::Good, "11111111, and none uses it");
         assert_advice(&[&[old], &[new, old]], Level::Bad, "add it to their secrets");
+    }
+
+    #[test]
+    fn only_a_ca_that_cannot_be_a_renewal_is_rejected() {
+        let (old, renewed, rekeyed) = (OLD_CA, RENEWED_CA, REKEYED_CA);
+        let same_name = "but trust a CA with the same name";
+        assert_advice(&[&[renewed], &[old]], Level::Warning, same_name);
+        assert_advice(&[&[renewed, old], &[old]], Level::Warning, same_name);
+        assert_advice(&[&[old], &[renewed, old]], Level::Warning, same_name);
+
+        assert_advice(&[&[rekeyed, old], &[old]], Level::Bad, "1 of 2 nodes reject");
+        let unrelated: &[&[Ca]] = &[&[renewed, NEW_CA], &[old, NEW_CA], &[NEW_CA]];
+        assert_advice(unrelated, Level::Bad, "1 of 3 nodes reject");
+    }
+
+    #[test]
+    fn a_renewal_is_recognized_by_a_truncated_subject_but_not_by_a_similar_one() {
+        const LONG: &str = "CN=gossip, OU=infrastructure, O=example corporation";
+        let (whole, truncated) = (("11", LONG), ("22", &LONG[..MIN_TRUNCATED_LEN]));
+        assert_advice(&[&[whole], &[truncated]], Level::Warning, "the same name");
+
+        assert_advice(&[&[("11", "CN=ca")], &[("22", "CN=ca 2")]], Level::Bad, "reject");
     }
 
     #[test]

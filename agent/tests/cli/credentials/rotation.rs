@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use chitchat::tls::{CaOptions, ClusterCa};
 use chitchat_test_support::process::output;
 use chitchat_test_support::size::{quick_or_full, skips_in_quick_run};
-use chitchat_test_support::wait::block_until;
+use chitchat_test_support::wait::{block_for, block_until};
 use serde_json::Value;
 
 use super::secret::{CA, CERTIFICATE, Cluster, Member, folder_with, new_secret};
@@ -243,12 +243,16 @@ fn a_node_that_has_lost_all_its_peers_keeps_waiting_until_they_are_forgotten() {
 }
 
 /// Starts a node with a certificate from the first of the CAs that it trusts.
-fn trusting(cas: &[&ClusterCa]) -> Member {
+fn trusting(id: &'static str, cas: &[&ClusterCa], seed: Option<&Member>) -> Member {
     let folder = folder_with(&[CA, CERTIFICATE].concat(), "");
-    cas[0].issue("a").expect("issued").write_pem_files(&folder).expect("written");
+    cas[0].issue(id).expect("issued").write_pem_files(&folder).expect("written");
+    write_ca_file(folder.path(), cas);
+    Member::start_in(folder, id, "quic", seed)
+}
+
+fn write_ca_file(directory: &Path, cas: &[&ClusterCa]) {
     let file: String = cas.iter().map(|ca| ca.certificate_pem()).collect();
-    fs::write(folder.path().join("ca.pem"), file).expect("written");
-    Member::start_in(folder, "a", "quic", None)
+    fs::write(directory.join("ca.pem"), file).expect("written");
 }
 
 /// The id under which a node lists this CA.
@@ -269,7 +273,7 @@ fn a_root_with_an_intermediate_in_use_is_not_unused_and_an_expired_ca_is_not_tru
     let yesterday = SystemTime::now() - Duration::from_hours(24);
     let expired = CaOptions::default().validity(yesterday - Duration::from_hours(24), yesterday);
     let expired = ClusterCa::generate_with("test", expired).expect("a CA");
-    let member = trusting(&[&middle, &root, &expired]);
+    let member = trusting("a", &[&middle, &root, &expired], None);
 
     assert_waits(&member, "--unused", &root, "is used by a");
     assert_waits(&member, "--trusted", &expired, "no live node trusts this id");
@@ -283,11 +287,72 @@ fn a_root_with_an_intermediate_in_use_is_not_unused_and_an_expired_ca_is_not_tru
 #[test]
 fn a_ca_that_a_full_list_leaves_out_is_unknown() {
     let cas = [(); 17].map(|()| ClusterCa::generate("test").expect("a CA"));
-    let member = trusting(&cas.each_ref());
+    let member = trusting("a", &cas.each_ref(), None);
     let announced = member.run(&["trust"]).success();
     let omitted = cas.iter().find(|ca| !announced.contains(&id_of(ca))).expect("one is too many");
 
     for goal in ["--trusted", "--unused"] {
         assert_waits(&member, goal, omitted, "it is unknown whether 1 of the live nodes");
     }
+}
+
+/// Returns the same CA with a certificate that lasts longer.
+fn renewed(ca: &ClusterCa) -> ClusterCa {
+    let directory = crate::short_folder();
+    fs::write(directory.path().join("ca.pem"), ca.certificate_pem()).expect("written");
+    fs::write(directory.path().join("ca.key"), ca.key_pem()).expect("written");
+
+    let mut openssl = Command::new("openssl");
+    openssl.args(["x509", "-in", "ca.pem", "-signkey", "ca.key", "-days", "5000"]);
+    let certificate = output(openssl.current_dir(&directory)).expect("it runs").stdout;
+    let certificate = String::from_utf8(certificate).expect("PEM");
+    ClusterCa::from_pem("test", &certificate, &ca.key_pem(), CaOptions::default()).expect("a CA")
+}
+
+/// Waits until a member counts this many live nodes, and the CA is trusted by `trusted_by`.
+fn summary_when(member: &Member, live_nodes: usize, ca: &ClusterCa, trusted_by: usize) -> Value {
+    let id = id_of(ca);
+    block_for("the announcements arrive", || {
+        let trust = member.run(&["trust", "--json"]).json();
+        let count =
+            &trust["authorities"].as_array()?.iter().find(|it| it["id"] == id)?["trusted_by"];
+        (trust["live_nodes"] == live_nodes && *count == trusted_by).then_some(trust)
+    })
+}
+
+#[test]
+fn a_ca_that_is_renewed_on_one_node_is_no_rejection() {
+    if lacks("openssl") {
+        return;
+    }
+
+    let old = ClusterCa::generate("test").expect("a CA");
+    let new = renewed(&old);
+    let a = trusting("a", &[&old], None);
+    let b = trusting("b", &[&old], Some(&a));
+
+    for (file, trusting_old) in [(&[&new][..], 1), (&[&old, &new], 2)] {
+        write_ca_file(a.folder.path(), file);
+        a.run(&["reload"]).success();
+
+        for member in [&a, &b] {
+            summary_when(member, 2, &new, 1);
+            let trust = summary_when(member, 2, &old, trusting_old);
+            let advice = trust["advice"].as_str().expect("a text");
+            assert!(trust["level"] == "warning" && !advice.contains("reject"), "{trust}");
+        }
+    }
+}
+
+#[test]
+fn a_new_key_under_the_same_name_is_rejected_by_nodes_that_lack_it() {
+    let options = || CaOptions::default().common_name("same");
+    let [old, new] = [(); 2].map(|()| ClusterCa::generate_with("test", options()).expect("a CA"));
+    let a = trusting("a", &[&old, &new], None);
+    let _others = [trusting("b", &[&old], Some(&a)), trusting("c", &[&new, &old], Some(&a))];
+
+    let trust = summary_when(&a, 3, &new, 2);
+
+    let advice = trust["advice"].as_str().expect("a text");
+    assert!(trust["level"] == "bad" && advice.starts_with("1 of 3 nodes reject"), "{trust}");
 }
