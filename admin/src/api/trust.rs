@@ -24,6 +24,10 @@ pub struct Trust {
     pub authorities: Vec<Authority>,
     /// The members that are dead or have left, and are therefore not counted.
     pub absent_nodes: Vec<String>,
+    /// Those of them that must be updated before they return: all during a rotation, and otherwise
+    /// those that have missed one.
+    #[serde(default)]
+    pub nodes_to_update: Vec<String>,
     /// `bad` if members reject each other, and `warning` during a step of a rotation.
     pub level: Level,
     /// The state of the rotation, and what to do next, as text.

@@ -59,17 +59,20 @@ pub(crate) async fn trust(args: &TrustArgs) -> Result<(), Failure> {
     let unused = args.unused.as_deref().map(parse_id).transpose()?;
 
     let client = Client::new(&args.target);
-    let trust = if trusted.is_some() || unused.is_some() {
+    let awaits_step = trusted.is_some() || unused.is_some();
+    let trust = if awaits_step {
         wait(&client, &Goal { trusted, unused }).await?
     } else {
         client.get("/v1/trust").await?
     };
 
-    if !trust.absent_nodes.is_empty() {
+    // The result of a wait says nothing about any absent node.
+    let to_update = if awaits_step { &trust.absent_nodes } else { &trust.nodes_to_update };
+    if !to_update.is_empty() {
         output::notice(&format!(
             "warning: these nodes are dead or have left, and were not counted; update them before \
              they return: {}",
-            trust.absent_nodes.join(", ")
+            to_update.join(", ")
         ));
     }
     if args.json { output::json(&trust) } else { print(&trust) }

@@ -65,7 +65,7 @@
  * @typedef {object} Trust
  * @property {number} live_nodes
  * @property {Authority[]} authorities
- * @property {string[]} absent_nodes
+ * @property {string[]} nodes_to_update
  * @property {string} level
  * @property {string} advice
  */

@@ -25,7 +25,7 @@ export function trust() {
 
   byId('advice').className = trustSummary?.level ?? '';
   text(byId('advice'), trustSummary?.advice ?? '');
-  fill(byId('absent'), absentLines(trustSummary?.absent_nodes ?? []));
+  fill(byId('absent'), absentLines(trustSummary?.nodes_to_update ?? []));
   fill(byId('cas'), trustSummary ? authorityLines(trustSummary) : []);
 
   certified.sort(

@@ -25,7 +25,7 @@ const MAX_NAMED: usize = 3;
 /// An announcement has room for this many bytes of each subject, even with a full list of CAs.
 const MIN_TRUNCATED_LEN: usize = 32;
 
-/// A live member, and what it has announced.
+/// A member, and what it has announced.
 struct Member {
     node_id: String,
     certificate: Option<Certificate>,
@@ -90,13 +90,15 @@ pub(crate) async fn trust(
     }
 
     let snapshot = view.node.snapshot();
-    let node_id = |state: &Arc<NodeState>| state.id().node_id.to_string();
-    let member = |state| Member { node_id: node_id(state), certificate: certificate(state) };
+    let member = |state: &Arc<NodeState>| Member {
+        node_id: state.id().node_id.to_string(),
+        certificate: certificate(state),
+    };
     let members = Vec::from_iter(snapshot.live_nodes().map(member));
     let absent = snapshot.nodes().filter(|state| state.status() != NodeStatus::Alive);
 
     let own = view.node.stats().transport;
-    let mut trust = summarize(&members, absent.map(node_id).collect(), &own);
+    let mut trust = summarize(&members, &Vec::from_iter(absent.map(member)), &own);
 
     let suggests_next_step = trust.level == Level::Good && trust.authorities.len() > 1;
     if suggests_next_step && incomplete_view(&view.checkup.condition(&view.access)).is_some() {
@@ -106,7 +108,7 @@ pub(crate) async fn trust(
     Ok(Json(trust))
 }
 
-fn summarize(members: &[Member], absent_nodes: Vec<String>, own: &TransportStats) -> Trust {
+fn summarize(members: &[Member], absent: &[Member], own: &TransportStats) -> Trust {
     let mut subjects = BTreeMap::new();
     for certificate in members.iter().filter_map(|member| member.certificate.as_ref()) {
         for (fingerprint, subject) in &certificate.trusted_cas {
@@ -118,11 +120,18 @@ fn summarize(members: &[Member], absent_nodes: Vec<String>, own: &TransportStats
         subjects.entry(fingerprint).or_insert(subject);
     }
 
-    let tally = |(fingerprint, subject)| tally(fingerprint, subject, members, own);
-    let mut tallies = Vec::from_iter(subjects.into_iter().map(tally));
+    let tally = |(fingerprint, subject): (&&str, &&str)| tally(fingerprint, subject, members, own);
+    let mut tallies = Vec::from_iter(subjects.iter().map(tally));
     tallies.sort_by_key(|Tally { authority, is_issuer, .. }| {
         Reverse((authority.used_by, authority.trusted_by, *is_issuer))
     });
+
+    let is_rotating = is_rotating(&tallies, members.len());
+    let has_missed_rotation = |member: &Member| {
+        let trusted = member.certificate.as_ref().map(|it| it.trusted_cas.keys());
+        trusted.is_some_and(|trusted| !trusted.eq(subjects.keys()))
+    };
+    let to_update = absent.iter().filter(|member| is_rotating || has_missed_rotation(member));
 
     let has_unknown_issuer = |member: &&Member| {
         member.issuer().is_none_or(|issuer| !own.trust_anchors.contains_key(issuer))
@@ -133,10 +142,18 @@ fn summarize(members: &[Member], absent_nodes: Vec<String>, own: &TransportStats
         unknown_issuers: members.iter().filter(has_unknown_issuer).count(),
         full_lists: members.iter().filter(|member| member.has_full_list()).count(),
         authorities: tallies.into_iter().map(|tally| tally.authority).collect(),
-        absent_nodes,
+        absent_nodes: absent.iter().map(|member| member.node_id.clone()).collect(),
+        nodes_to_update: to_update.map(|member| member.node_id.clone()).collect(),
         level,
         advice,
     }
+}
+
+/// Outside a rotation, all members trust and use the same issuer, and any CAs above it.
+fn is_rotating(tallies: &[Tally], total: usize) -> bool {
+    tallies
+        .iter()
+        .any(|Tally { authority, .. }| authority.trusted_by.min(authority.used_by) < total)
 }
 
 fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportStats) -> Tally {
@@ -231,6 +248,10 @@ mod tests {
     /// Each member trusts some CAs, of which the first has issued its certificate. The first member
     /// responds.
     fn trust_of(members: &[&[Ca]]) -> Trust {
+        trust_with_absent(members, &[])
+    }
+
+    fn trust_with_absent(members: &[&[Ca]], absent: &[&[Ca]]) -> Trust {
         let member = |(number, cas): (usize, &&[Ca])| Member {
             node_id: format!("node-{number}"),
             certificate: cas.first().map(|(issuer, _)| Certificate {
@@ -250,7 +271,9 @@ mod tests {
         if members[0].contains(&MIDDLE_CA) && members[0].contains(&OLD_CA) {
             own.ca_ancestors.insert(MIDDLE_CA.0.into(), [OLD_CA.0.into()].into());
         }
-        summarize(&Vec::from_iter(members.iter().enumerate().map(member)), Vec::new(), &own)
+        let all = Vec::from_iter(members.iter().chain(absent).enumerate().map(member));
+        let (members, absent) = all.split_at(members.len());
+        summarize(members, absent, &own)
     }
 
     #[track_caller]
@@ -302,6 +325,23 @@ mod tests {
         assert_advice(&[&[whole], &[truncated]], Level::Warning, "the same name");
 
         assert_advice(&[&[("11", "CN=ca")], &[("22", "CN=ca 2")]], Level::Bad, "reject");
+    }
+
+    #[test]
+    fn an_absent_member_needs_an_update_only_for_a_rotation() {
+        let (old, middle, new) = (OLD_CA, MIDDLE_CA, NEW_CA);
+        let needs_update = |live: &[Ca], absent: &[Ca]| {
+            let trust = trust_with_absent(&[live], &[absent]);
+            assert_eq!(trust.absent_nodes, ["node-1"]);
+            trust.nodes_to_update == ["node-1"]
+        };
+
+        for unchanged in [&[][..], &[old], &[middle, old], &[OLD_SECRET]] {
+            assert!(!needs_update(unchanged, unchanged), "{unchanged:?}");
+        }
+        assert!(needs_update(&[old, new], &[old]));
+        assert!(needs_update(&[new, old], &[new, old]));
+        assert!(needs_update(&[new], &[new, old]), "it has missed the last step");
     }
 
     #[test]

@@ -43,9 +43,16 @@ async fn the_page_follows_a_rotation_and_says_which_certificates_expire_first() 
 
     let mut finished = summary(50, "good", "all trust both");
     finished.absent_nodes = (50..62).map(|number| format!("node-{number}")).collect();
-    current.send_replace(Some(finished));
+    current.send_replace(Some(finished.clone()));
     tick();
     browser.until("document.querySelector('#advice.good')?.innerText === 'all trust both'").await;
+    assert_eq!(browser.text("#absent").await, "");
+
+    let mut finished = json!(finished);
+    finished["nodes_to_update"] = finished["absent_nodes"].clone();
+    current.send_replace(serde_json::from_value(finished).expect("a summary"));
+    tick();
+    browser.until("document.querySelector('#absent li')").await;
     let absent = browser.text("#absent").await;
     assert!(absent.contains("return: node-50, node-51") && absent.ends_with("2 more"), "{absent}");
 

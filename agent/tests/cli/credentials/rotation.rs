@@ -186,6 +186,23 @@ fn each_wait_lasts_until_the_last_live_member_is_done_and_names_the_dead() {
 }
 
 #[test]
+fn a_dead_node_needs_an_update_only_once_a_rotation_has_begun() {
+    let (old, new) = (new_secret(), new_secret());
+    let a = Member::start("a", "quic", &old, None);
+    let mut b = Member::start("b", "quic", &old, Some(&a));
+    let summary = || a.run(&["trust", "--json"]).json();
+    block_until("they meet", || summary()["authorities"][0]["trusted_by"] == 2);
+
+    b.process.kill();
+    block_until("b is dead", || summary()["absent_nodes"][0] == "b");
+    assert_eq!(a.run(&["trust"]).err, "");
+
+    fs::write(a.folder.path().join("secret"), old + &new).expect("written");
+    a.run(&["reload"]).success();
+    assert!(a.run(&["trust"]).err.contains("update them before they return: b"));
+}
+
+#[test]
 fn a_wrong_id_is_an_error_that_does_not_repeat_a_secret() {
     let secret = new_secret();
     let member = Member::start("a", "quic", &secret, None);
