@@ -19,7 +19,7 @@ use crate::time_text::Utc;
 use crate::verify::chain_error::to_identity;
 use crate::verify::identity::{IdentityError, PeerIdentity, PeerRole};
 use crate::verify::revocation::RevocationListInfo;
-use crate::verify::x509::unix_time;
+use crate::verify::x509::{Validity, subject, unix_time};
 
 /// The node to which the credentials belong.
 #[derive(Debug)]
@@ -233,6 +233,21 @@ pub fn ca_numbers(credentials: &Credentials) -> BTreeMap<String, usize> {
 
     let fingerprints = cas.anchor_infos.iter().map(|info| info.fingerprint.clone());
     fingerprints.zip(scopes().map(number)).collect()
+}
+
+/// Returns when each configured CA expires, by fingerprint.
+#[must_use]
+pub fn ca_expiries(credentials: &Credentials) -> BTreeMap<String, SystemTime> {
+    let cas = credentials.generation.trust.cas.anchor_infos.iter();
+    cas.map(|ca| (ca.fingerprint.clone(), ca.validity.not_after)).collect()
+}
+
+/// Returns the subject of the intermediate CA with which this node's chain expires, if any.
+#[must_use]
+pub fn expiring_intermediate(credentials: &Credentials) -> Option<String> {
+    let end = credentials.not_after();
+    let mut intermediates = credentials.chain().iter().skip(1);
+    subject(intermediates.find(|ca| Validity::of(ca).is_some_and(|it| it.not_after == end))?)
 }
 
 impl fmt::Debug for Credentials {

@@ -80,6 +80,14 @@ pub struct TransportStats {
     #[doc(hidden)]
     #[serde(skip)]
     pub ca_numbers: BTreeMap<String, usize>,
+    /// When each configured CA expires, by fingerprint.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub ca_expiries: BTreeMap<String, SystemTime>,
+    /// The subject of the intermediate CA with which this node's chain expires, if any.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub expiring_intermediate: Option<String>,
     /// A path that was found to drop large packets within the last five minutes.
     pub small_mtu: Option<SmallMtu>,
     /// Bytes in send queues.

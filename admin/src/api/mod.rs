@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 
 pub use broadcast::{Broadcast, BroadcastSent};
 pub use condition::{NodeCondition, Problem, ProblemKind};
-pub use trust::{Authority, Trust};
+pub use trust::{Authority, ExpiringCa, Trust};
 pub use values::{ValueEntry, Values};
 
 /// The key in which an agent announces the port of its metrics.

@@ -1,8 +1,10 @@
 //! The CAs and secrets of a cluster, for rotations.
 
+use std::time::SystemTime;
+
 use serde::{Deserialize, Serialize};
 
-use super::Level;
+use super::{Level, rfc3339};
 
 /// Which CAs and secrets the live members trust and use, as seen by the responding member.
 ///
@@ -22,6 +24,10 @@ pub struct Trust {
     pub full_lists: usize,
     /// The CAs and secrets that any live member trusts or uses, the most used first.
     pub authorities: Vec<Authority>,
+    /// The CAs with which the certificate chains of members expire, as far as the responding member
+    /// has their certificates.
+    #[serde(default)]
+    pub expiring_cas: Vec<ExpiringCa>,
     /// The members that are dead or have left, and are therefore not counted.
     pub absent_nodes: Vec<String>,
     /// Those of them that must be updated before they return: all during a rotation, and otherwise
@@ -57,4 +63,22 @@ pub struct Authority {
     pub some_distrusting: Vec<String>,
     /// Up to three live members whose certificate it has issued.
     pub some_using: Vec<String>,
+}
+
+/// A CA that expires no later than the certificates below it.
+///
+/// It applies to each member whose certificate has the same `issuer` and `not_after`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ExpiringCa {
+    /// Its name, for display.
+    pub name: String,
+    /// When it expires.
+    #[serde(with = "rfc3339")]
+    #[cfg_attr(test, schema(value_type = String, format = DateTime))]
+    pub not_after: SystemTime,
+    /// Its fingerprint or, for an intermediate CA that is not in the CA file, that of the trusted
+    /// CA above it.
+    pub issuer: String,
 }

@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use chitchat::Stats;
 use chitchat_admin::__internal::MAX_VALUE_LEN;
-use chitchat_admin::api::{Health, Node, NodeCondition, Nodes, Status, StatusCause};
+use chitchat_admin::api::{
+    Certificate, Health, Node, NodeCondition, Nodes, Status, StatusCause, Trust,
+};
 use clap::Args;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -71,7 +73,7 @@ pub(crate) async fn members(args: &MembersArgs) -> Result<(), Failure> {
     if let Some(node) = &args.node {
         let path = format!("/v1/nodes/{}", node_in_path(node)?);
         let node: Node = client.get_members(&path, view).await?;
-        return if args.json { output::json(&node) } else { show(&node) };
+        return if args.json { output::json(&node) } else { show(&client, &node).await };
     }
     let filter = |name: &'static str, values: &[String]| {
         values.iter().map(|value| format!("{name}={}", encoded(value))).collect::<Vec<_>>()
@@ -111,6 +113,26 @@ async fn families(client: &Client) -> Option<String> {
     let stats: Stats = client.get("/v1/stats").await.ok()?;
     let is_dual_stack = stats.ipv4.is_some() && stats.ipv6.is_some();
     if is_dual_stack { reached_over(&stats) } else { None }
+}
+
+/// Says what expires first in a node's certificate chain, as far as the agent can tell, and when.
+async fn expiry(client: &Client, certificate: &Certificate) -> Result<String, Failure> {
+    let when = match certificate.not_after.duration_since(SystemTime::now()) {
+        Ok(left) if left > ENDLESS => return Ok("never expires".to_owned()),
+        Ok(left) => format!("expires in {}", output::brief(left)),
+        Err(_) => "has expired; replace it".to_owned(),
+    };
+
+    let issuer = certificate.issuer.as_deref().unwrap_or_default();
+    let trust: Trust = client.get("/v1/trust?wait=false").await?;
+    let mut cas = trust.expiring_cas.iter();
+    if let Some(ca) = cas.find(|ca| ca.issuer == issuer && ca.not_after == certificate.not_after) {
+        return Ok(format!("its CA {} {when}", ca.name));
+    }
+
+    let stats: Stats = client.get("/v1/stats").await?;
+    let is_issuer_listed = stats.transport.trust_anchors.contains_key(issuer);
+    Ok(if is_issuer_listed { when } else { format!("it or its CA {when}") })
 }
 
 /// Prints the list on every change, and every second to update the times.
@@ -255,7 +277,7 @@ fn keys(node: &Node) -> String {
     }
 }
 
-fn show(node: &Node) -> Result<(), Failure> {
+async fn show(client: &Client, node: &Node) -> Result<(), Failure> {
     let mut table = Table::default();
     let mut row =
         |name: &str, style, text| table.row([(Style::Dim, name.to_owned()), (style, text)]);
@@ -294,12 +316,7 @@ fn show(node: &Node) -> Result<(), Failure> {
     }
 
     if let Some(certificate) = &node.certificate {
-        let text = match certificate.not_after.duration_since(SystemTime::now()) {
-            Ok(left) if left > ENDLESS => "never expires".to_owned(),
-            Ok(left) => format!("expires in {}", output::brief(left)),
-            Err(_) => "has expired; replace it".to_owned(),
-        };
-        row("certificate", Style::Plain, text);
+        row("certificate", Style::Plain, expiry(client, certificate).await?);
         for (fingerprint, subject) in &certificate.trusted_cas {
             let is_issuer = certificate.issuer.as_ref() == Some(fingerprint);
             let issuer = if is_issuer { ", issuer of its certificate" } else { "" };

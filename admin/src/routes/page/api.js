@@ -65,6 +65,7 @@
  * @typedef {object} Trust
  * @property {number} live_nodes
  * @property {Authority[]} authorities
+ * @property {{ name: string, not_after: string, issuer: string }[]} expiring_cas
  * @property {string[]} nodes_to_update
  * @property {string} level
  * @property {string} advice

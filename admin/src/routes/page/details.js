@@ -136,7 +136,7 @@ function certificateFacts(certificate) {
   const date = new Date(certificate.not_after).toLocaleString();
   const cas = Object.entries(certificate.trusted_cas);
   return [
-    ['Certificate', expiry(certificate) + (expires(certificate) ? `, on ${date}` : '')],
+    ['Certificate chain', expiry(certificate) + (expires(certificate) ? `, on ${date}` : '')],
     ['Trusted CAs', cas.map(([fingerprint, subject]) => `${subject} (${fingerprint})`).join('\n')],
   ];
 }

@@ -47,7 +47,7 @@ const REACTIONS = {
     paint(arrange, headline, rejections, showTransfers, chart, trust, showTimeline);
     refreshCondition().then(() => paint(headline, details));
     refreshStats().then(() => paint(rows, headline));
-    refreshTrust().then(() => paint(trust));
+    refreshTrust().then(() => paint(trust, details));
     refreshDetails();
   },
 };

@@ -1,10 +1,10 @@
 // Shows the server's summary of the CAs and secrets, and the certificates that expire first.
 
-/** @import { Authority, Trust } from './api.js' */
+/** @import { Authority, Certificate, Trust } from './api.js' */
 import { nodes, self, trustSummary } from './cluster.js';
 import { link } from './details.js';
 import { byId, make, patch, text } from './dom.js';
-import { expires, expiry } from './words.js';
+import { expires, expiringCa, expiry } from './words.js';
 
 /** @typedef {(string | { id: string })[]} Line texts, and links to nodes */
 
@@ -20,7 +20,7 @@ export function trust() {
   );
   byId('trust').hidden = !certified.length;
   const own = nodes.get(self)?.certificate;
-  text(byId('certificate'), own ? `its certificate ${expiry(own)}` : '');
+  text(byId('certificate'), own ? ownExpiry(own) : '');
   if (!certified.length) return;
 
   byId('advice').className = trustSummary?.level ?? '';
@@ -33,12 +33,23 @@ export function trust() {
   );
   const expiring = certified.filter(node => expires(node.certificate));
   byId('expiring-heading').hidden = !expiring.length;
-  fill(
-    byId('expiring'),
-    expiring
-      .slice(0, MAX_EXPIRING)
-      .map(node => [{ id: node.node_id }, ` ${expiry(node.certificate)}`]),
-  );
+  fill(byId('expiring'), expiring.slice(0, MAX_EXPIRING).map(expiryLine));
+}
+
+/** @param {Certificate} certificate */
+function ownExpiry(certificate) {
+  if (expiringCa(certificate)) return expiry(certificate);
+
+  const mayBeCa = !trustSummary && expires(certificate);
+  return `its certificate ${mayBeCa ? 'or CA ' : ''}${expiry(certificate)}`;
+}
+
+/**
+ * @param {{ node_id: string, certificate: Certificate }} node
+ * @returns {Line}
+ */
+function expiryLine({ node_id, certificate }) {
+  return [{ id: node_id }, `${expiringCa(certificate) ? ':' : ''} ${expiry(certificate)}`];
 }
 
 /**

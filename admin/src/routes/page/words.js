@@ -2,7 +2,7 @@
 
 /** @import { Certificate, Transfer } from './api.js' */
 /** @import { ClusterNode } from './cluster.js' */
-import { now, stateOf, stateSince } from './cluster.js';
+import { now, stateOf, stateSince, trustSummary } from './cluster.js';
 
 /** @param {number} milliseconds */
 export const inSeconds = milliseconds => (milliseconds / 1000).toFixed(1);
@@ -92,8 +92,24 @@ export function transferText({ received_bytes, total_bytes, source, stalled, idl
  */
 export const expires = certificate => !certificate.not_after.startsWith('9999-');
 
-/** @param {Certificate} certificate */
+/**
+ * The CA with which a certificate's chain expires, if the server can tell.
+ * @param {Certificate} certificate
+ */
+export const expiringCa = ({ issuer, not_after }) =>
+  trustSummary?.expiring_cas.find(ca => ca.issuer === issuer && ca.not_after === not_after);
+
+/**
+ * Such as "expires in 3 days", or "its CA prod (3F:2A) has expired".
+ * @param {Certificate} certificate
+ */
 export function expiry(certificate) {
+  const ca = expiringCa(certificate);
+  return ca ? `its CA ${ca.name} ${timeLeft(certificate)}` : timeLeft(certificate);
+}
+
+/** @param {Certificate} certificate */
+function timeLeft(certificate) {
   if (!expires(certificate)) return 'never expires';
   const left = Date.parse(certificate.not_after) - now();
   return left > 0 ? `expires in ${span(left)}` : 'has expired';

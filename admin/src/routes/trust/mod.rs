@@ -3,7 +3,7 @@
 mod advice;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
@@ -13,7 +13,7 @@ use chitchat::transport::TransportStats;
 use chitchat::{NodeState, NodeStatus};
 
 use crate::api::condition::incomplete_view;
-use crate::api::{Authority, Certificate, Level, Trust};
+use crate::api::{Authority, Certificate, ExpiringCa, Level, Trust};
 use crate::error_response::ErrorResponse;
 use crate::routes::query::Parameters;
 use crate::routes::view::{View, certificate};
@@ -142,11 +142,34 @@ fn summarize(members: &[Member], absent: &[Member], own: &TransportStats) -> Tru
         unknown_issuers: members.iter().filter(has_unknown_issuer).count(),
         full_lists: members.iter().filter(|member| member.has_full_list()).count(),
         authorities: tallies.into_iter().map(|tally| tally.authority).collect(),
+        expiring_cas: expiring_cas(members.iter().chain(absent), own),
         absent_nodes: absent.iter().map(|member| member.node_id.clone()).collect(),
         nodes_to_update: to_update.map(|member| member.node_id.clone()).collect(),
         level,
         advice,
     }
+}
+
+/// Members announce only the earliest expiry in their chain. If a CA of that chain expires in the
+/// same second, it is the one to renew.
+fn expiring_cas<'a>(
+    members: impl Iterator<Item = &'a Member>,
+    own: &TransportStats,
+) -> Vec<ExpiringCa> {
+    let end = |member: &'a Member| Some((member.issuer()?, member.certificate.as_ref()?.not_after));
+    let own_end = own.certificate_issuer.as_deref().zip(own.credentials_expire_at);
+
+    let expiring_ca = |(issuer, not_after)| {
+        let name = if own.ca_expiries.get(issuer) == Some(&not_after) {
+            ca_name(issuer, own.trust_anchors.get(issuer)?)
+        } else if own_end == Some((issuer, not_after)) {
+            common_name(own.expiring_intermediate.as_deref()?).to_owned()
+        } else {
+            return None;
+        };
+        Some(ExpiringCa { name, not_after, issuer: issuer.to_owned() })
+    };
+    BTreeSet::from_iter(members.filter_map(end)).into_iter().filter_map(expiring_ca).collect()
 }
 
 /// Outside a rotation, all members trust and use the same issuer, and any CAs above it.
@@ -200,8 +223,7 @@ fn new_authority(fingerprint: &str, subject: &str) -> Authority {
     let secret_id = secret_id(subject);
     let name = match secret_id {
         Some(id) => format!("secret {id}"),
-        // A new CA often has the name of the old one.
-        None => format!("{} ({fingerprint:.5})", common_name(subject)),
+        None => ca_name(fingerprint, subject),
     };
 
     Authority {
@@ -214,6 +236,11 @@ fn new_authority(fingerprint: &str, subject: &str) -> Authority {
         some_distrusting: Vec::new(),
         some_using: Vec::new(),
     }
+}
+
+/// Includes the start of the fingerprint, because a new CA often has the name of the old one.
+fn ca_name(fingerprint: &str, subject: &str) -> String {
+    format!("{} ({fingerprint:.5})", common_name(subject))
 }
 
 fn secret_id(subject: &str) -> Option<&str> {

@@ -56,8 +56,20 @@ async fn the_page_follows_a_rotation_and_says_which_certificates_expire_first() 
     let absent = browser.text("#absent").await;
     assert!(absent.contains("return: node-50, node-51") && absent.ends_with("2 more"), "{absent}");
 
+    let mut limited = json!(summary(50, "good", "the CA expires"));
+    let not_after = &nodes[0]["certificate"]["not_after"];
+    limited["expiring_cas"] = json!([{ "name": "<b>old", "not_after": not_after, "issuer": "3F" }]);
+    current.send_replace(serde_json::from_value(limited).expect("a summary"));
+    tick();
+    browser.until("document.querySelector('#advice').innerText === 'the CA expires'").await;
+    let expected = "its CA <b>old expires in 90 days";
+    assert_eq!(browser.text("#certificate").await, expected);
+    assert_eq!(browser.text("#expiring li:first-child").await, "node-12 expires in 3 days");
+    assert!(browser.text("#expiring li:nth-child(2)").await.ends_with(expected));
+
     current.send_replace(None);
     tick();
     browser.until("!document.querySelector('#advice').innerText").await;
+    assert_eq!(browser.text("#certificate").await, "its certificate or CA expires in 90 days");
     browser.end(&[]).await;
 }

@@ -6,8 +6,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::metrics::{CERTIFICATE_EXPIRY, CRL_NEXT_UPDATE};
 use chitchat::tls::{CaOptions, ClusterCa, IssueOptions, NodeCertificate, RevocationListOptions};
-use chitchat_test_support::wait::block_until;
+use chitchat_test_support::wait::{block_for, block_until};
 
+use super::secret::{CA, CERTIFICATE, Member, folder_with};
 use crate::agent::Agent;
 use crate::process::{Ended, chitchat, run};
 
@@ -127,4 +128,34 @@ fn the_log_and_the_doctor_show_a_revocation_without_effect() {
     agent.process.log_line(WARNING);
     assert!(agent.run(&["doctor", "--json"]).out.contains(WARNING));
     assert!(doctor(&agent.socket().with_file_name("config")).out.contains(WARNING));
+}
+
+#[test]
+fn members_names_the_ca_that_expires_before_a_certificate() {
+    let now = SystemTime::now();
+    let lasting =
+        |name, days| CaOptions::default().common_name(name).validity(now, now + DAY * days);
+
+    for (root_days, middle_days, expected) in [
+        (10, 20, "its CA root ("),
+        (20, 10, "its CA middle expires in"),
+        (900, 900, "certificate  expires in"),
+    ] {
+        let root = ClusterCa::generate_with("test", lasting("root", root_days)).expect("a CA");
+        let middle = root.intermediate(lasting("middle", middle_days)).expect("a CA");
+        let start = |id, seed| {
+            let directory = folder_with(&[CA, CERTIFICATE].concat(), "");
+            middle.issue(id).expect("issued").write_pem_files(&directory).expect("written");
+            Member::start_in(directory, id, "quic", seed)
+        };
+        let a = start("a", None);
+        let _b = start("b", Some(&a));
+
+        for id in ["a", "b"] {
+            let shown = block_for("its certificate arrives", || {
+                Some(a.run(&["members", id]).out).filter(|shown| shown.contains("expires"))
+            });
+            assert!(shown.contains(expected), "{shown}");
+        }
+    }
 }

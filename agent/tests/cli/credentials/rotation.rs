@@ -359,6 +359,9 @@ fn a_ca_that_is_renewed_on_one_node_is_no_rejection() {
             assert!(trust["level"] == "warning" && !advice.contains("reject"), "{trust}");
         }
     }
+
+    let unknown_ca = b.run(&["members", "a"]).success();
+    assert!(unknown_ca.contains("it or its CA expires in"), "{unknown_ca}");
 }
 
 #[test]
