@@ -75,7 +75,7 @@ export function rows() {
 }
 
 /**
- * Long names wrap. All rows must have the same height, so they take that of the tallest so far.
+ * Some texts wrap. All rows must have the same height, so they take that of the tallest so far.
  * @param {number} height
  */
 function growRows(height) {
@@ -87,14 +87,20 @@ function growRows(height) {
   list.style.setProperty('--row', `${tallest}px`);
   byId('space').style.height = `${order.length * tallest}px`;
   list.scrollTop = position * tallest;
-  paint(rows);
+  // New rows are in place immediately, whereas existing ones would slide there.
+  removeRows();
+  rows();
+}
+
+function removeRows() {
+  byId('space').replaceChildren();
+  rowOf.clear();
 }
 
 /** Forgets the measured sizes. */
 function resetRows() {
   list.style.removeProperty('--row');
-  byId('space').replaceChildren();
-  rowOf.clear();
+  removeRows();
   measuredWidth = list.offsetWidth;
 }
 
@@ -108,9 +114,12 @@ function choose(at) {
     to * height,
     Math.max(list.scrollTop, (to + 1) * height - list.clientHeight),
   );
-  // The list itself may extend beyond the window.
   rows();
-  rowOf.get(order[to].node_id)?.element.scrollIntoView({ block: 'nearest' });
+
+  // A taller row has come into view, and has moved all others.
+  if (rowHeight() > height) choose(to);
+  // The list itself may extend beyond the window.
+  else rowOf.get(order[to].node_id)?.element.scrollIntoView({ block: 'nearest' });
 }
 
 /** @param {string} id */

@@ -8,13 +8,29 @@ import { keysForRow, showKeys } from './keys.js';
 import { chosen } from './list.js';
 import { causeOf, inSeconds, statusText } from './words.js';
 
+/** Characters, above which a name is shortened to fit. Others wrap, and make all rows taller. */
+const LONG_NAME = 40;
+/** Characters at the end of a shortened name that stay, because they often tell nodes apart. */
+const NAME_END = 6;
+
+/** @param {string} id */
+function newName(id) {
+  const characters = [...id];
+  if (characters.length <= LONG_NAME) return make('span', 'name', id);
+
+  const parts = [characters.slice(0, -NAME_END), characters.slice(-NAME_END)];
+  const name = make('span', 'name long', ...parts.map(part => make('span', '', part.join(''))));
+  name.title = id;
+  return name;
+}
+
 /** @param {string} id */
 export function newRow(id) {
   const own = make('span', 'self', 'this node');
   const tcp = make('span', 'tcp', 'TCP');
   tcp.title = 'Connected over TCP, because QUIC does not reach this peer';
   const state = make('span', 'state');
-  const title = make('div', 'title', make('span', 'name', id), own, tcp, state);
+  const title = make('div', 'title', newName(id), own, tcp, state);
 
   const fill = make('i');
   const bar = make('div', 'bar', fill);

@@ -8,7 +8,7 @@ use crate::browser::chromium::Browser;
 use crate::browser::harness::{Harness, at, certified, node, traffic};
 use crate::browser::process::spawn;
 use crate::browser::quickwit::{BUSY, members, task, visit};
-use crate::browser::webdriver::{ENTER, ESCAPE};
+use crate::browser::webdriver::{END, ENTER, ESCAPE};
 
 /// Whether all of an element's text is on the screen, and not cut off.
 const IS_READABLE: &str = "const isReadable = element => {
@@ -26,6 +26,8 @@ const IS_READABLE: &str = "const isReadable = element => {
 async fn a_realistic_cluster_can_be_read() {
     let Some(browser) = Browser::start().await else { return };
     long_names_and_keys_are_whole(&browser).await;
+    only_a_very_long_name_is_shortened(&browser).await;
+    the_end_key_reaches_a_row_that_is_taller(&browser).await;
     one_key_among_thousands_is_found_and_read(&browser).await;
     a_condition_selects_the_same_nodes_as_the_command(&browser).await;
     an_exact_match_comes_first(&browser).await;
@@ -97,6 +99,55 @@ async fn long_names_and_keys_are_whole(browser: &Browser) {
     let count = keys.pop().expect("a count");
     assert_eq!(keys[0], "enabled_services=control_plane");
     assert_eq!(count, format!("+{}", 4 - keys.len()));
+}
+
+/// 30 nodes, of which the last has this name.
+fn thirty_ending_with(name: &str) -> Vec<Value> {
+    let names = (0..29).map(|number| format!("node-{number}")).chain([name.to_owned()]);
+    names.map(|name| node(&name, "10.0.0.1", "x")).collect()
+}
+
+async fn only_a_very_long_name_is_shortened(browser: &Browser) {
+    let name = format!("{}-17", "x".repeat(197));
+    let heights = "return [...new Set([...document.querySelectorAll('.row')]
+        .map(row => row.offsetHeight))]";
+
+    for width in [320, 1_280] {
+        let harness = visit(browser, thirty_ending_with(&name)).await;
+        browser.show("light", width, 800).await;
+        harness.say(status("node-1", "dead", 60, "its port is closed"));
+        browser.until("document.querySelector('.row.dead')").await;
+        next_frame(browser).await;
+        let usual: Vec<u32> = browser.run(heights).await;
+
+        browser.send_keys("#list", END).await;
+        let last = "[aria-rowindex='30'][aria-selected='true'] :is(.name > :last-child, .more)";
+        assert_eq!(unreadable(browser, last).await, [""; 0], "at {width} pixels");
+        assert_eq!(browser.run::<Vec<u32>>(heights).await, usual, "at {width} pixels");
+
+        harness.say(status(&name, "dead", 9, "its port is closed"));
+        browser.run::<()>("document.getElementById('list').scrollTop = 0").await;
+        until_text(browser, ".row.dead[aria-rowindex=\"1\"]", &name).await;
+        browser.run::<()>("document.getElementById('list').scrollIntoView()").await;
+        assert_eq!(unreadable(browser, ".row.dead .state").await, [""; 0], "at {width} pixels");
+        assert_eq!(browser.run::<Vec<u32>>(heights).await, usual, "at {width} pixels");
+        let fits = "return document.documentElement.scrollWidth <= document.body.offsetWidth";
+        assert!(browser.run::<bool>(fits).await, "at {width} pixels");
+
+        browser.click("[aria-rowindex='1'] .name").await;
+        assert_eq!(browser.text("#details-name").await, name);
+    }
+}
+
+async fn the_end_key_reaches_a_row_that_is_taller(browser: &Browser) {
+    let _harness = visit(browser, thirty_ending_with(&"w".repeat(40))).await;
+    browser.show("light", 320, 800).await;
+    next_frame(browser).await;
+
+    browser.send_keys("#list", END).await;
+
+    let last = "[aria-rowindex='30'][aria-selected='true'] .name";
+    assert_eq!(unreadable(browser, last).await, [""; 0]);
 }
 
 async fn one_key_among_thousands_is_found_and_read(browser: &Browser) {
