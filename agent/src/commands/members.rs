@@ -216,13 +216,7 @@ fn addrs(node: &Node) -> String {
 fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
     response.nodes.sort_by_key(urgency);
 
-    let mut counts: BTreeMap<(u8, &str), usize> = BTreeMap::new();
-    for node in &response.nodes {
-        *counts.entry((urgency(node), status(node).1)).or_default() += 1;
-    }
-    let counts: Vec<String> =
-        counts.iter().map(|((_, status), count)| format!("{count} {status}")).collect();
-
+    let counts = status_counts(&response.nodes);
     let title = format!(
         r#"Cluster "{}", seen from node "{}": "#,
         response.cluster_id, response.self_node_id
@@ -257,6 +251,18 @@ fn list(mut response: Nodes, families: Option<String>) -> Vec<String> {
     let mut lines = table.lines();
     lines.insert(0, title);
     lines
+}
+
+/// Such as `2 dead` and `5 alive`, ordered by the most urgent node of each status.
+fn status_counts(nodes: &[Node]) -> Vec<String> {
+    let mut urgencies: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
+    for node in nodes {
+        urgencies.entry(status(node).1).or_default().push(urgency(node));
+    }
+
+    let mut statuses = Vec::from_iter(urgencies);
+    statuses.sort_by_key(|(_, urgencies)| urgencies.iter().min().copied());
+    statuses.iter().map(|(status, urgencies)| format!("{} {status}", urgencies.len())).collect()
 }
 
 /// As many keys as fit into a line.
@@ -344,5 +350,37 @@ fn show_keys(node: &Node) -> Result<(), Failure> {
         hidden => output::line(&format!(
             "{hidden} keys are hidden over HTTP; run this on the node's host, without --url"
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_summary_counts_each_status_once_whatever_its_causes() {
+        let node = |(status, cause): (&str, Option<&str>)| {
+            json!({
+                "node_id": "a", "generation_id": 1, "status": status, "cause": cause, "addrs": [],
+                "since": "2026-01-01T00:00:00Z", "max_version": 0, "key_count": 0, "keys": {},
+            })
+        };
+        let nodes = [
+            ("scheduled_for_deletion", Some("left")),
+            ("alive", None),
+            ("dead", None),
+            ("scheduled_for_deletion", Some("silent")),
+            ("dead", Some("port_closed")),
+        ];
+        let response = json!({
+            "cluster_id": "c", "self_node_id": "a", "caught_up": true,
+            "nodes": nodes.map(node),
+        });
+
+        let lines = list(serde_json::from_value(response).expect("a response"), None);
+
+        assert!(lines[0].ends_with(": 2 dead, 2 scheduled_for_deletion, 1 alive"), "{}", lines[0]);
     }
 }
