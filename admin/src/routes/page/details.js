@@ -15,6 +15,7 @@ import {
   inSeconds,
   plural,
   shorten,
+  shortName,
   statusAndReason,
   transferText,
 } from './words.js';
@@ -34,7 +35,8 @@ let opened = null;
 
 /** @param {string} id */
 export function link(id) {
-  const button = keyed(id, make('button', '', id));
+  const button = keyed(id, make('button', '', shortName(id)));
+  button.title = id;
   button.onclick = () => openDetails(id);
   return button;
 }

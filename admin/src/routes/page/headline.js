@@ -20,7 +20,7 @@ import {
 import { link } from './details.js';
 import { byId, keyed, make, patch, text } from './dom.js';
 import { only, toggleOnly } from './list.js';
-import { capital, plural, span, statusAndReason } from './words.js';
+import { capital, plural, shortName, span, statusAndReason } from './words.js';
 
 /** Dead nodes that are named under the headline. */
 const MAX_MISSING = 3;
@@ -29,7 +29,7 @@ const WEEK = 7 * 86_400_000;
 
 export function topBar() {
   text(byId('cluster'), cluster || 'chitchat');
-  text(byId('self'), self ? `seen from ${self}` : '');
+  text(byId('self'), self ? `seen from ${shortName(self)}` : '');
   byId('link').className = connected ? 'good' : 'warning';
   text(
     byId('link'),
@@ -132,7 +132,7 @@ function judge(counts, missing, members) {
   if (counts.duplicate) return ['bad', 'Duplicate node id: this node has stopped gossiping'];
   const fault = problems.find(problem => problem.level === 'bad');
   if (fault) return ['bad', capital(fault.reason)];
-  if (missing.length === 1) return ['bad', `${missing[0].node_id} is dead`];
+  if (missing.length === 1) return ['bad', `${shortName(missing[0].node_id)} is dead`];
   if (missing.length) return ['bad', `${missing.length} of ${members} nodes are dead`];
   if (conditionError) return ['warning', `The health of ${self} is unknown`];
   if (counts.silent) return ['warning', `${plural(counts.silent, 'node')} silent`];

@@ -6,12 +6,10 @@ import { openDetails } from './details.js';
 import { make } from './dom.js';
 import { keysForRow, showKeys } from './keys.js';
 import { chosen } from './list.js';
-import { causeOf, inSeconds, statusText } from './words.js';
+import { causeOf, inSeconds, NAME_END, statusText } from './words.js';
 
 /** Characters, above which a name is shortened to fit. Others wrap, and make all rows taller. */
 const LONG_NAME = 40;
-/** Characters at the end of a shortened name that stay, because they often tell nodes apart. */
-const NAME_END = 6;
 
 /** @param {string} id */
 function newName(id) {

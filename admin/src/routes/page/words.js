@@ -43,6 +43,18 @@ export function shorten(value, length) {
   return start === value ? value : `${start}…`;
 }
 
+/** Characters at the end of a shortened name that stay, because they often tell nodes apart. */
+export const NAME_END = 6;
+/** Characters of a name within a sentence. A host name fits. */
+const MAX_NAME_IN_TEXT = 64;
+
+/** @param {string} id */
+export function shortName(id) {
+  const characters = [...id];
+  if (characters.length <= MAX_NAME_IN_TEXT) return id;
+  return shorten(id, MAX_NAME_IN_TEXT / 2) + characters.slice(-NAME_END).join('');
+}
+
 /** @param {number} bytes */
 export function amount(bytes) {
   if (bytes < 1000) return `${Math.round(bytes)} B`;

@@ -134,6 +134,12 @@ async fn only_a_very_long_name_is_shortened(browser: &Browser) {
         let fits = "return document.documentElement.scrollWidth <= document.body.offsetWidth";
         assert!(browser.run::<bool>(fits).await, "at {width} pixels");
 
+        let short = format!("{}…xxx-17", &name[..32]);
+        browser.until_verdict("2 of 30 nodes are dead").await;
+        assert_eq!(browser.text("#missing button").await, short);
+        harness.say(status("node-1", "alive", 0, ""));
+        browser.until_verdict(&format!("{short} is dead")).await;
+
         browser.click("[aria-rowindex='1'] .name").await;
         assert_eq!(browser.text("#details-name").await, name);
     }
