@@ -144,7 +144,9 @@ async fn a_rejection_names_the_peer_and_ends_when_that_connects(browser: &Browse
     let b = over_quic("b", &wrong, addr_of_b, None).await;
     browser.until_verdict("This node trusts none of its peers").await;
     let events = "[...document.querySelectorAll('#timeline li > span')].map(it => it.textContent)";
-    let rejection = format!("{events}.find(text => text.includes('wrong secret'))");
+    // The change of b's status has the same reason, and may be the newer event.
+    let others = format!("{events}.filter(text => !text.startsWith('b dead'))");
+    let rejection = format!("{others}.find(text => text.includes('wrong secret'))");
     browser.until(&rejection).await;
     let rejection: String = browser.run(&format!("return {rejection}")).await;
     assert!(rejection.starts_with("rejected b at 127.0.0.1: "), "{rejection}");
