@@ -218,6 +218,10 @@ impl Store {
     ) -> io::Result<T> {
         // The connection outlasts a failing disk, because a new one could recover a failed commit.
         let is_in_place = disk.database.as_ref().map_or(Ok(false), Database::is_in_place)?;
+        if !is_in_place {
+            disk.database.as_ref().map_or(Ok(()), Database::rescue_commits)?;
+        }
+
         let database = match disk.database.take().filter(|_| is_in_place) {
             Some(database) => database,
             None => self.open(disk)?,

@@ -39,7 +39,8 @@ impl Database {
     ///
     /// Fails while another program reads, because all writes would have to wait for that.
     pub(super) fn checkpoint(&self) -> io::Result<()> {
-        if is_empty(&self.file)? {
+        // The path may no longer name the file that SQLite writes.
+        if self.read_log(HEADER_LEN)?.iter().all(|&byte| byte == 0) {
             return Ok(());
         }
 
@@ -110,6 +111,12 @@ impl Database {
 
         // This comes last, because it marks the log as erased.
         self.log.write_all_at(&[0; HEADER_LEN as usize], 0)
+    }
+
+    fn read_log(&self, max_len: u64) -> io::Result<Vec<u8>> {
+        let mut start = vec![0; self.log.metadata()?.len().min(max_len) as usize];
+        self.log.read_exact_at(&mut start, 0)?;
+        Ok(start)
     }
 
     /// Zeros would occupy nothing on a file system that compresses.

@@ -30,6 +30,7 @@ pub(in crate::state) struct Database {
     /// The disk had no room for the index of the log, without which other programs are locked out.
     pub(in crate::state) lacks_index: bool,
     inode: u64,
+    log_inode: u64,
 }
 
 impl Database {
@@ -51,16 +52,19 @@ impl Database {
         };
 
         let log = open_for_writing(&with_suffix(&file, LOG))?;
-        Ok(Database { connection, handle, log, page_size, file, lacks_index, inode })
+        let log_inode = log.metadata()?.ino();
+        Ok(Database { connection, handle, log, page_size, file, lacks_index, inode, log_inode })
     }
 
-    /// False if the file was deleted or moved, in which case commits would still succeed.
+    /// False if the file or its log was deleted or moved, in which case commits would still succeed.
     pub(in crate::state) fn is_in_place(&self) -> io::Result<bool> {
-        match self.file.metadata() {
-            Ok(found) => Ok(found.ino() == self.inode),
-            Err(error) if is_gone(&error) => Ok(false),
-            Err(error) => Err(files::about(&self.file, &error)),
-        }
+        let log = with_suffix(&self.file, LOG);
+        Ok(has_inode(&self.file, self.inode)? && has_inode(&log, self.log_inode)?)
+    }
+
+    /// If only the log is gone, saves its commits, which no other connection can reach.
+    pub(in crate::state) fn rescue_commits(&self) -> io::Result<()> {
+        if has_inode(&self.file, self.inode)? { self.release_log() } else { Ok(()) }
     }
 
     /// Reads all rows to tell damage from a failing disk.
@@ -188,6 +192,14 @@ impl Database {
 
 fn open_for_writing(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).open(path).map_err(|error| files::about(path, &error))
+}
+
+fn has_inode(path: &Path, inode: u64) -> io::Result<bool> {
+    match path.metadata() {
+        Ok(found) => Ok(found.ino() == inode),
+        Err(error) if is_gone(&error) => Ok(false),
+        Err(error) => Err(files::about(path, &error)),
+    }
 }
 
 fn is_gone(error: &io::Error) -> bool {

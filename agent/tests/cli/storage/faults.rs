@@ -200,6 +200,20 @@ fn a_storage_problem_is_logged_once_and_ends_without_another_write() {
 }
 
 #[test]
+fn confirmed_writes_survive_the_deletion_of_the_log() {
+    let state = crate::short_folder();
+    let agent = start(state.path(), &[]);
+    agent.run(&["set", "earlier=1", "gone=1"]).success();
+
+    fs::remove_file(state.path().join("state.db-wal")).expect("removed");
+    agent.run(&["set", "later=1"]).success();
+    agent.run(&["delete", "gone"]).success();
+    drop(agent);
+
+    assert_eq!(start(state.path(), &[]).keys_of("a"), json!({"earlier": "1", "later": "1"}));
+}
+
+#[test]
 fn writes_to_the_open_database_do_not_hide_an_unwritable_directory() {
     let folder = crate::short_folder();
     let state = folder.path().join("state");
