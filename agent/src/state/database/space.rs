@@ -74,8 +74,10 @@ impl Database {
     }
 
     /// Undoes [`grow`](Self::grow) after a transaction has failed.
-    pub(super) fn trim(&self) -> io::Result<()> {
-        let (len, needed) = (self.handle.metadata()?.len(), self.size()?);
+    ///
+    /// Only a checkpoint may shrink the file further, because a backup can still read its end.
+    pub(super) fn trim(&self, previous_len: u64) -> io::Result<()> {
+        let (len, needed) = (self.handle.metadata()?.len(), self.size()?.max(previous_len));
         if len > needed { self.handle.set_len(needed) } else { Ok(()) }
     }
 
@@ -115,5 +117,32 @@ impl Database {
     /// In bytes, including what is only in the log.
     fn size(&self) -> io::Result<u64> {
         Ok(self.pragma("PRAGMA page_count")? * self.page_size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rusqlite::Connection;
+
+    use super::*;
+    use crate::state::database::{install_replacement, write_replacement};
+    use crate::state::row::{Edit, Kind, Row};
+
+    #[test]
+    fn a_failed_transaction_keeps_the_pages_that_a_backup_still_reads() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let rows = ["a", "b"].map(|key| Row::new(Kind::Key, key, Some("x".repeat(50_000))));
+        write_replacement(folder.path(), &rows).expect("written");
+        install_replacement(folder.path()).expect("installed");
+        let database = Database::open(folder.path()).expect("a database");
+        let backup = Connection::open(&database.file).expect("a database");
+        backup.execute_batch("BEGIN; PRAGMA user_version").expect("a snapshot");
+        database.commit(&[Edit::Remove(Kind::Key, "a".to_owned())]).expect("removed");
+        database.connection.execute_batch("VACUUM").expect("compacted");
+
+        assert!(database.transact(|| Err(ErrorKind::StorageFull.into())).is_err());
+
+        let verdict = backup.query_row("PRAGMA integrity_check", [], |row| row.get(0));
+        assert_eq!(verdict, Ok("ok".to_owned()));
     }
 }

@@ -136,6 +136,7 @@ impl Database {
 
     /// Commits the changes that `work` makes, or none of them.
     pub(super) fn transact(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let previous_len = self.handle.metadata()?.len();
         let commit = || {
             let transaction = self.lock_for_writing()?;
             work()?;
@@ -147,7 +148,7 @@ impl Database {
             // If only the sync has failed, the log has the complete transaction, and the next start
             // would recover it. Another write takes its place there, even if that fails too.
             let _ = self.touch();
-            let _ = self.trim();
+            let _ = self.trim(previous_len);
         })
     }
 
