@@ -100,6 +100,9 @@ impl Store {
                 *stored = Stored::Outdated;
             }
         }
+
+        // Deleting the new keys may need more spare pages.
+        self.has_written.notify_one();
     }
 
     /// Reads this or any other state directory. Writes wait for it.
@@ -222,10 +225,11 @@ impl Store {
             disk.database.as_ref().map_or(Ok(()), Database::rescue_commits)?;
         }
 
-        let database = match disk.database.take().filter(|_| is_in_place) {
+        let mut database = match disk.database.take().filter(|_| is_in_place) {
             Some(database) => database,
             None => self.open(disk)?,
         };
+        database.plan_spare_pages(&lock(&self.index).configured);
         let outcome = self.catch_up(disk, &database).and_then(|()| action(&database));
 
         // The next write then replaces the damaged file.
@@ -253,7 +257,8 @@ impl Store {
             lock(&self.index).reset(&rows);
             self.has_expiring.notify_one();
         }
-        let database = Database::open(&folder)?;
+        let mut database = Database::open(&folder)?;
+        database.plan_spare_pages(&configured);
 
         let outdated = lock(&self.index).outdated();
         let removals = outdated.into_iter().map(|key| Edit::Remove(Kind::Key, key));

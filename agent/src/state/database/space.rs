@@ -6,9 +6,14 @@ use std::os::unix::fs::FileExt as _;
 use super::log::RESERVED_LEN;
 use super::{Database, ERASED, convert};
 use crate::state::files::lacks_room;
+use crate::state::row::KeyValues;
 
-/// The free pages that are kept for deletions, because that of a configured key adds a row.
-const SPARE_PAGES: u64 = 4;
+/// The maximum number of free pages that are kept for deletions.
+const MAX_SPARE_PAGES: u64 = 32;
+/// A value that takes a spare page adds this many more, because adding any rewrites all of them.
+const REFILL_PAGES: u64 = 16;
+/// The size of a row and its index entry without key and values, rounded up.
+const ROW_OVERHEAD: usize = 64;
 
 static ZEROS: [u8; 16 << 10] = [0; _];
 
@@ -26,21 +31,34 @@ impl Database {
         self.reserve_log().and_then(|()| self.reserve_pages())
     }
 
+    /// Sets how many pages stay free. The deletion of a configured key adds a row with its value.
+    pub(in crate::state) fn plan_spare_pages(&mut self, configured: &KeyValues) {
+        let lens = configured.iter().map(|(key, value)| 2 * key.len() + value.len() + ROW_OVERHEAD);
+        self.spare_pages = match lens.sum::<usize>() as u64 {
+            0 => 0,
+            // Pages may stay half empty, and the roots of the table and its index may have to split.
+            len => MAX_SPARE_PAGES.min((2 * len).div_ceil(self.page_size) + 3),
+        };
+    }
+
     fn reserve_pages(&self) -> io::Result<()> {
-        if self.free_pages()? >= SPARE_PAGES {
+        if self.free_pages()? >= self.spare_pages {
             return Ok(());
         }
-        self.transact(|| self.keep_spare_pages(SPARE_PAGES))
+        self.transact(|| self.raise_free_pages_to(self.spare_pages))
     }
 
     /// Adds free pages within the current transaction, if it has left too few of the `previous` ones.
     pub(super) fn keep_spare_pages(&self, previous: u64) -> io::Result<()> {
-        if self.free_pages()? >= previous.min(SPARE_PAGES) {
+        if self.free_pages()? >= previous.min(self.spare_pages) {
             return Ok(());
         }
+        self.raise_free_pages_to(self.spare_pages + REFILL_PAGES)
+    }
 
+    fn raise_free_pages_to(&self, count: u64) -> io::Result<()> {
         // The root of the table is one of them.
-        let len = (SPARE_PAGES - 1) * self.page_size;
+        let len = (count - 1) * self.page_size;
         let sql = format!("CREATE TABLE scratch AS SELECT zeroblob({len}); DROP TABLE scratch");
         self.connection.execute_batch(&sql).map_err(convert)
     }
@@ -58,7 +76,8 @@ impl Database {
         }
         emptied?;
 
-        if self.free_pages()? > 2 * SPARE_PAGES { self.compact() } else { Ok(()) }
+        let has_excess = self.free_pages()? > self.spare_pages + REFILL_PAGES;
+        if has_excess { self.compact() } else { Ok(()) }
     }
 
     /// Extends the file to the size that the current transaction gives the database.
@@ -103,7 +122,7 @@ impl Database {
         let volume = rustix::fs::fstatvfs(&self.handle)?;
         let room = volume.f_bavail.saturating_mul(volume.f_frsize).saturating_add(RESERVED_LEN);
         // An attempt would fill the disk for other programs, too.
-        if room < used + used / 4 {
+        if room < used + used / 4 + self.spare_pages * self.page_size {
             return Err(ErrorKind::StorageFull.into());
         }
 

@@ -26,6 +26,8 @@ pub(in crate::state) struct Database {
     pub(super) handle: File,
     pub(super) log: File,
     pub(super) page_size: u64,
+    /// How many free pages are kept for deletions.
+    pub(super) spare_pages: u64,
     pub(super) file: PathBuf,
     /// The disk had no room for the index of the log, without which other programs are locked out.
     pub(in crate::state) lacks_index: bool,
@@ -53,7 +55,17 @@ impl Database {
 
         let log = open_for_writing(&with_suffix(&file, LOG))?;
         let log_inode = log.metadata()?.ino();
-        Ok(Database { connection, handle, log, page_size, file, lacks_index, inode, log_inode })
+        Ok(Database {
+            connection,
+            handle,
+            log,
+            page_size,
+            spare_pages: 0,
+            file,
+            lacks_index,
+            inode,
+            log_inode,
+        })
     }
 
     /// False if the file or its log was deleted or moved, in which case commits would still succeed.

@@ -1,5 +1,6 @@
 //! Full disks, and the write-ahead log.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -189,6 +190,47 @@ fn values_leave_room_for_the_rows_that_deleted_configured_keys_need() {
 
     assert!(delete(&agent, "large"));
     block_until("the log is emptied", || has_empty_log(state.path()));
+}
+
+#[test]
+fn many_or_large_configured_keys_can_be_deleted_on_a_full_disk() {
+    let Some(disk) = FaultyDisk::new() else { return };
+
+    for (count, len) in [(100, 600), (1, 30_000)] {
+        let state = crate::short_folder();
+        let keys = Vec::from_iter((0..count).map(|number| format!("c{number}")));
+        let flags = Vec::from_iter(keys.iter().map(|it| format!("--key={it}={}", "x".repeat(len))));
+        let (agent, fault) = start_without_blocks(&disk, state.path(), &flags, true);
+        assert!(set(&agent, "first", "1"));
+
+        fault.resume();
+
+        keys.iter().for_each(|key| assert!(delete(&agent, key), "{key} of {count}"));
+    }
+}
+
+#[test]
+fn an_agent_without_configured_keys_keeps_no_free_pages() {
+    let state = crate::short_folder();
+    let agent = start(state.path(), &[]);
+    assert!(set(&agent, "large", &"x".repeat(20_000)));
+    stop(agent);
+
+    let database = Connection::open(state.path().join("state.db")).expect("a database");
+    assert_eq!(database.pragma_query_value(None, "freelist_count", |row| row.get(0)), Ok(0));
+}
+
+#[test]
+fn free_pages_are_not_added_one_by_one() {
+    let state = crate::short_folder();
+    let agent = start(state.path(), &CONFIGURED);
+
+    let lens = BTreeSet::from_iter((0..30).map(|number| {
+        assert!(set(&agent, &format!("k{number}"), &"x".repeat(4_000)));
+        state.path().join("state.db").metadata().expect("a file").len()
+    }));
+
+    assert!(lens.len() < 5, "{lens:?}");
 }
 
 #[test]
