@@ -107,7 +107,11 @@ impl Database {
 
         let len = self.log.metadata()?.len().min(RESERVED_LEN);
         self.log.set_len(len)?;
-        self.write_noise(HEADER_LEN, len)?;
+
+        // Comparing also finds the frames of failed transactions, earlier runs and other programs.
+        let (found, erased) = (self.read_log(len)?, noise(0, len));
+        let last_used = found.iter().zip(&erased).rposition(|(found, erased)| found != erased);
+        self.write_noise(HEADER_LEN, last_used.map_or(0, |last| last as u64 + 1))?;
 
         // This comes last, because it marks the log as erased.
         self.log.write_all_at(&[0; HEADER_LEN as usize], 0)
@@ -119,11 +123,8 @@ impl Database {
         Ok(start)
     }
 
-    /// Zeros would occupy nothing on a file system that compresses.
     fn write_noise(&self, start: u64, end: u64) -> io::Result<()> {
-        let mut noise = vec![0; end.saturating_sub(start) as usize];
-        getrandom::fill(&mut noise).map_err(|error| io::Error::other(error.to_string()))?;
-        self.log.write_all_at(&noise, start)
+        self.log.write_all_at(&noise(start, end), start)
     }
 
     fn without_waiting(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
@@ -131,6 +132,15 @@ impl Database {
         let outcome = work();
         self.connection.busy_timeout(BUSY_TIMEOUT).map_err(convert).and(outcome)
     }
+}
+
+/// The fixed content of an unused log. Zeros would occupy nothing on a file system that compresses.
+fn noise(start: u64, end: u64) -> Vec<u8> {
+    let mut noise = vec![0; end.saturating_sub(start) as usize];
+    let mut stream = blake3::Hasher::new().finalize_xof();
+    stream.set_position(start);
+    stream.fill(&mut noise);
+    noise
 }
 
 fn in_use() -> io::Error {

@@ -19,7 +19,7 @@ use crate::agent::Agent;
 use crate::process::{Running, chitchat};
 use crate::settings::config::Folder;
 use crate::storage::faults::start_through;
-use crate::storage::state::start;
+use crate::storage::state::{has_empty_log, start};
 use crate::storage::stored::{CONFIGURED, copy_of};
 use crate::watching::handlers::send;
 
@@ -125,6 +125,24 @@ fn a_change_is_synced_before_its_command_returns() {
     for change in [&["set", "zone", "a"][..], &["set", "zone=b", "tier=b"], &["delete", "zone"]] {
         assert!(traced.calls_of(change).contains(&"sync state.db-wal".to_owned()), "{change:?}");
     }
+}
+
+#[test]
+fn erasing_the_log_overwrites_only_its_used_part() {
+    let state = crate::short_folder();
+    let Some(Traced { agent, .. }) = Traced::start(state.path(), &[], &[]) else { return };
+    let written_after_set = |value| {
+        agent.run(&["set", "zone", value]).success();
+        block_until("the log is emptied", || has_empty_log(state.path()));
+        let counters = fs::read_to_string(format!("/proc/{}/io", agent.process.id()));
+        let counters = counters.expect("the counters");
+        let written = counters.lines().find_map(|line| line.strip_prefix("wchar: "));
+        written.expect("a counter").parse::<u64>().expect("a number")
+    };
+
+    let [first, second] = ["a", "b"].map(written_after_set);
+
+    assert!(second - first < 40_000, "{}", second - first);
 }
 
 #[test]
