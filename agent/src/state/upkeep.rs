@@ -24,8 +24,8 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time between two writes of keys with a time to live, and the time until a retry.
 const EXPIRING_PAUSE: Duration = Duration::from_millis(500);
 const EXPIRING_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the disk may delay the stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the disk may delay the stop. Three syncs precede the erasure of deleted values.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs `work` on another thread.
 pub(super) async fn on_disk(

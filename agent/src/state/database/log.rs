@@ -45,9 +45,8 @@ impl Database {
         }
 
         self.without_waiting(|| {
-            if self.copy_commits("RESTART")? > 0 {
-                self.restart_log()?;
-            }
+            self.copy_commits("RESTART")?;
+            self.restart_log()?;
             let _lock = self.lock_unused_log()?;
             self.erase_log()
         })
@@ -82,6 +81,7 @@ impl Database {
     /// Makes SQLite forget the frames that it has copied.
     ///
     /// Unless it truncates the log, it only does that when it next writes a page, committed or not.
+    /// It first syncs a new header, which invalidates all the old frames atomically.
     fn restart_log(&self) -> io::Result<()> {
         let transaction = self.lock_for_writing()?;
         transaction.execute_batch("CREATE TABLE scratch (x)").map_err(convert)?;
@@ -100,11 +100,9 @@ impl Database {
         if is_unused { Ok(lock) } else { Err(in_use()) }
     }
 
+    /// It must follow [`restart_log`](Self::restart_log). Otherwise, the first few of the old commits
+    /// could be applied again after a power failure.
     fn erase_log(&self) -> io::Result<()> {
-        // After a power failure, the first few of the old commits must not be applied again.
-        self.write_noise(0, HEADER_LEN)?;
-        self.log.sync_data()?;
-
         let len = self.log.metadata()?.len().min(RESERVED_LEN);
         self.log.set_len(len)?;
 

@@ -146,6 +146,19 @@ fn erasing_the_log_overwrites_only_its_used_part() {
 }
 
 #[test]
+fn erasing_the_log_adds_one_sync_to_those_of_the_checkpoint() {
+    let state = crate::short_folder();
+    let Some(traced) = Traced::start(state.path(), &[], &[]) else { return };
+    traced.agent.run(&["set", "zone", "a"]).success();
+
+    block_until("the log is emptied", || has_empty_log(state.path()));
+
+    let calls = traced.calls();
+    let expected = ["sync state.db-wal", "sync state.db", "sync state.db-wal"];
+    assert!(calls.ends_with(&expected.map(str::to_owned)), "{calls:#?}");
+}
+
+#[test]
 fn the_import_is_on_disk_before_the_old_files_move() {
     let state = copy_of("0.2.0/state");
     let sync_directory = format!("sync {}", state.path().file_name().expect("a name").display());
