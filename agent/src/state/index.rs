@@ -17,6 +17,8 @@ pub(super) struct Index {
     pub(super) fault: Option<String>,
     /// Why the last probe could not create a file, which a write to the open database never tries.
     pub(super) folder_fault: Option<String>,
+    /// Why other programs cannot read the database, although writes may succeed.
+    pub(super) sharing_fault: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

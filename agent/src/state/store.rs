@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -186,7 +187,7 @@ impl Store {
         let lacks_index = |disk: &Disk| disk.database.as_ref().is_some_and(|it| it.lacks_index);
         if lacks_index(&disk) {
             disk.database = None;
-            disk.database = Some(Database::open(self.location.shown())?);
+            disk.database = Some(self.connect(self.location.shown())?);
         }
 
         let is_complete = disk.is_owner_written && !lacks_index(&disk);
@@ -257,7 +258,7 @@ impl Store {
             lock(&self.index).reset(&rows);
             self.has_expiring.notify_one();
         }
-        let mut database = Database::open(&folder)?;
+        let mut database = self.connect(&folder)?;
         database.plan_spare_pages(&configured);
 
         let outdated = lock(&self.index).outdated();
@@ -275,6 +276,16 @@ impl Store {
 
         // No write depends on this, and `tidy` tries again.
         let _ = database.reserve();
+        Ok(database)
+    }
+
+    /// Opens the database, and records whether a full disk locks out other programs.
+    fn connect(&self, folder: &Path) -> io::Result<Database> {
+        let database = Database::open(folder)?;
+
+        let reason = "the disk has no room for state.db-shm, so backups are locked out";
+        let fault = database.lacks_index.then(|| self.location.describe(&io::Error::other(reason)));
+        lock(&self.index).sharing_fault = fault;
         Ok(database)
     }
 
@@ -383,7 +394,12 @@ impl KeyStore for Store {
 
     fn fault(&self) -> Option<String> {
         let index = lock(&self.index);
-        index.fault.clone().or_else(|| index.folder_fault.clone())
+        index
+            .fault
+            .as_ref()
+            .or(index.folder_fault.as_ref())
+            .or(index.sharing_fault.as_ref())
+            .cloned()
     }
 }
 

@@ -13,6 +13,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::agent::{Agent, silent_address};
+use crate::diagnosis::condition::doctor;
+use crate::diagnosis::doctor::assert_found;
 use crate::process::{Running, chitchat, run};
 use crate::storage::faults::start_through;
 use crate::storage::faulty_disk::{Fault, FaultyDisk};
@@ -172,6 +174,26 @@ fn keys_are_deleted_and_erased_on_a_disk_that_keeps_the_freed_blocks_for_root() 
     block_until("the owner is recorded", || {
         fs::read_to_string(state.join("owner.json")).is_ok_and(|it| it.contains(&addr))
     });
+}
+
+#[test]
+fn it_is_a_problem_while_a_full_disk_locks_out_backups() {
+    let Some(disk) = FaultyDisk::new() else { return };
+    let state = crate::short_folder();
+    let (agent, _) = start_without_blocks(&disk, state.path(), &[], true);
+    assert!(set(&agent, "drain", "yes"));
+    stop(agent);
+
+    let (mut agent, fault) = start_without_blocks(&disk, state.path(), &[], false);
+    assert!(delete(&agent, "drain"));
+    let has_problem = |agent: &Agent| agent.get("/v1/condition").contains("\"storage\"");
+    block_until("the problem is reported", || has_problem(&agent));
+    assert!(agent.process.log_line("the state folder cannot be written").contains("WARN"));
+    assert_found(&doctor(&agent), &["fault state"]);
+
+    drop(fault);
+    block_until("the problem ends", || !has_problem(&agent));
+    block_until("other programs can read", || has_row(state.path(), "key", "") == Some(false));
 }
 
 #[test]
