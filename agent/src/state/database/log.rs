@@ -57,6 +57,14 @@ impl Database {
         self.without_waiting(|| self.copy_commits("TRUNCATE").map(drop))
     }
 
+    /// Overwrites the reserved part with its own content. Unlike SQLite's, its errors tell a full disk
+    /// from a failing one.
+    pub(super) fn rewrite_log(&self) -> io::Result<()> {
+        let _lock = self.lock_for_writing()?;
+        self.log.write_all_at(&self.read_log(RESERVED_LEN)?, 0)?;
+        self.log.sync_data()
+    }
+
     /// Extends the log to [`RESERVED_LEN`], as far as the disk allows.
     pub(super) fn reserve_log(&self) -> io::Result<()> {
         if self.log.metadata()?.len() >= RESERVED_LEN {

@@ -72,7 +72,8 @@ impl Database {
         let emptied = self.checkpoint().and_then(|()| self.touch());
         if lacks_room(&emptied) {
             // With copy-on-write, even overwriting needs free blocks.
-            return self.release_log();
+            let rewritten = self.rewrite_log();
+            return if lacks_room(&rewritten) { self.release_log() } else { emptied };
         }
         emptied?;
 

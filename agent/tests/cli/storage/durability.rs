@@ -210,6 +210,20 @@ fn a_failed_sync_fails_the_change_which_a_restart_does_not_bring_back() {
 }
 
 #[test]
+fn an_io_error_does_not_free_the_blocks_of_the_log() {
+    let disk = Disk(crate::short_folder());
+    let state = disk.0.path().join("link");
+    // These are the syncs of the commit, of the write that replaces it, and of the checkpoint.
+    let Some(Traced { agent, .. }) = disk.start("error=EIO:when=1..3", &[]) else { return };
+    agent.run(&["set", "zone", "a"]).success();
+    disk.rename("sound", "faulty");
+
+    agent.run(&["set", "zone", "b"]);
+
+    assert_eq!(state.join("state.db-wal").metadata().expect("a file").len(), 128 << 10);
+}
+
+#[test]
 fn only_stored_writes_wait_for_a_disk_that_hangs() {
     let (config, disk) = (Folder::with("keys.role = 'a'"), Disk(crate::short_folder()));
     let flag = format!("--config={}", config.file().display());
