@@ -177,11 +177,16 @@ fn parse<T: DeserializeOwned>(path: &Path) -> Option<T> {
 
 fn set_remainder_aside(archive: &Path) {
     let moved = files::aside_name(archive).and_then(|to| fs::rename(archive, &to).map(|()| to));
-    // After a failure, the next start tries again.
-    let directory = moved.as_deref().unwrap_or(archive);
-    tracing::warn!(
-        ?directory,
-        "old state files set aside, because they may have keys that the database lacks; set the \
-         keys that you still need, and delete the directory"
-    );
+    match moved {
+        Ok(directory) => tracing::warn!(
+            ?directory,
+            "old state files set aside, because they may have keys that the database lacks; set the \
+             keys that you still need, and delete the directory"
+        ),
+        Err(error) => tracing::warn!(
+            directory = ?archive,
+            %error,
+            "cannot set old state files aside; the next start tries again"
+        ),
+    }
 }

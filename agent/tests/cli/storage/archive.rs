@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::agent::Agent;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::injection;
 use crate::storage::kills::send;
@@ -104,6 +105,20 @@ fn an_old_value_that_exceeds_a_limit_is_set_aside() {
     agent.run(&["set", "large", "small"]).success();
 
     assert!(has_text(&state.path().join(ASIDE), &value));
+}
+
+#[test]
+fn files_that_cannot_be_set_aside_are_not_reported_as_moved() {
+    let Some(disk) = FaultyDisk::new() else { return };
+    let (state, folder) = (with_archive(), crate::short_folder());
+    fs::write(file_of(&state.path().join(ARCHIVE), "damaged"), "{").expect("written");
+    let (mut command, _fault) = disk.agent(folder.path(), state.path(), "eio", 0);
+    let aside = state.path().canonicalize().expect("a directory").join(ASIDE);
+
+    let mut agent = Agent::start_command(command.env("FAULT_DIRECTORY", aside), folder);
+
+    let warning = agent.process.log_line("old state files");
+    assert!(warning.contains("cannot") && warning.contains("Input/output error"), "{warning}");
 }
 
 #[test]
