@@ -190,6 +190,7 @@ impl Store {
             disk.database = Some(self.connect(self.location.shown())?);
         }
 
+        // Only a lack of room leaves these undone, and an error makes the caller try again later.
         let is_complete = disk.is_owner_written && !lacks_index(&disk);
         if is_complete { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
