@@ -49,11 +49,7 @@ pub(crate) struct Reloaded {
 impl Reloader {
     /// Runs on another thread, so that a file that hangs blocks neither commands nor signals.
     pub(super) async fn reload(self: Arc<Self>) -> Result<Reloaded, String> {
-        let reloading = run_blocking(move || {
-            let outcome = self.read_and_apply();
-            self.file_checks.check_configuration();
-            outcome
-        });
+        let reloading = run_blocking(move || self.read_and_apply());
         let ended = warn_if_hung("reloading the configuration", reloading).await;
         let report = |error: &_| tracing::error!(%error, "cannot reload the configuration");
         ended.inspect_err(report).map_err(|error| error.to_string())?

@@ -276,3 +276,15 @@ fn a_reload_changes_the_log_level_and_the_response_to_sigterm() {
     agent.process.signal("TERM");
     agent.process.log_line("left the cluster;");
 }
+
+#[test]
+fn a_reload_does_not_wait_for_a_new_state_directory_that_hangs() {
+    let agent = start(PLAIN);
+    let hung = crate::short_folder();
+    let pipe = hung.path().join("owner.json");
+    run(std::process::Command::new("mkfifo").arg(pipe)).success();
+
+    edit(&agent, &format!("{PLAIN}\nstate_dir = {:?}", hung.path()));
+    let reloaded = agent.run(&["reload"]);
+    assert!(reloaded.code == Some(0) && reloaded.err.contains("`state_dir`"), "{reloaded:?}");
+}
