@@ -129,7 +129,7 @@ pub(super) async fn run(
     let admin = Admin::new(node.clone(), store.clone().map(|store| store as _));
     let file_checks = FileChecks {
         admin: admin.clone(),
-        source: Arc::new(ConfigSource { file: args.config.clone(), flags: args.flags.clone() }),
+        source: Arc::new(ConfigSource::new(args.config.clone(), args.flags.clone())),
         in_effect: in_effect.subscribe(),
         tls: credentials.tls(),
         store,

@@ -354,7 +354,7 @@ impl Values {
     }
 
     /// Relative paths in a file are relative to its folder.
-    fn paths(&self, name: &'static str) -> Vec<PathBuf> {
+    pub(crate) fn paths(&self, name: &'static str) -> Vec<PathBuf> {
         let path = |Given { text, origin }: &Given| match origin {
             Origin::File { path, .. } => {
                 path.parent().unwrap_or(Path::new("")).join(expand_home(text.as_ref()))

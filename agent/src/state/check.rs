@@ -63,7 +63,7 @@ pub(crate) fn check(config: &Config) -> Result<Inspection, Failure> {
     let examined = location.trusted_path().and_then(|path| {
         // An agent starts with the keys of a directory that it cannot write.
         let read = read(path, config, &mut inspection);
-        check_writable(path).and(read)
+        check_writable(path, files::probe).and(read)
     });
     let Err(error) = examined else { return Ok(inspection) };
 
@@ -99,7 +99,12 @@ pub(crate) fn check_pending(config: &Config) -> Result<(), FileFault> {
     let Some(location) = Location::of(&config.state_dir).filter(|it| !it.is_default()) else {
         return Ok(());
     };
-    check_writable(location.shown()).map_err(|error| fault(&location, &error))?;
+    // The dot makes this fail for a file, and the bare kind is what a real write would report.
+    let may_write = |directory: &Path| {
+        let allowed = access(directory.join("."), Access::WRITE_OK | Access::EXEC_OK);
+        allowed.map_err(|error| error.kind().into())
+    };
+    check_writable(location.shown(), may_write).map_err(|error| fault(&location, &error))?;
     check_in_use(config)
 }
 
@@ -108,11 +113,11 @@ fn fault(location: &Location, error: &io::Error) -> FileFault {
     FileFault { summary: error.to_string(), details: location.describe(error) }
 }
 
-fn check_writable(path: &Path) -> io::Result<()> {
+fn check_writable(path: &Path, probe: fn(&Path) -> io::Result<()>) -> io::Result<()> {
     // The agent creates the directories that are missing.
     let path = std::path::absolute(path)?;
     let existing = path.ancestors().find(|above| above.symlink_metadata().is_ok());
-    files::probe(existing.unwrap_or(&path))?;
+    probe(existing.unwrap_or(&path))?;
 
     check_files(&path, Access::WRITE_OK)
 }

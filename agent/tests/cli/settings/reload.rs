@@ -288,3 +288,44 @@ fn a_reload_does_not_wait_for_a_new_state_directory_that_hangs() {
     let reloaded = agent.run(&["reload"]);
     assert!(reloaded.code == Some(0) && reloaded.err.contains("`state_dir`"), "{reloaded:?}");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_periodic_check_of_pending_changes_neither_logs_nor_writes_nor_loads_credentials_again() {
+    use chitchat_test_support::wait::block_until;
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+
+    let watch = |path: &std::path::Path, events| {
+        let watcher = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).expect("created");
+        inotify::add_watch(&watcher, path, events).expect("added");
+        move || rustix::io::read(&watcher, &mut [0; 1_024]).is_ok()
+    };
+    let mut agent = start(SECURE);
+    let is_reported = |text| agent.run(&["ready", "--json"]).out.contains(text);
+
+    let secret = agent.socket().with_file_name("other-secret");
+    // A secret together with a CA causes a warning.
+    let issued = ClusterCa::generate("test").and_then(|ca| ca.issue("a")).expect("a certificate");
+    issued.write_pem_files(secret.with_file_name("")).expect("written");
+    // The state directory is checked last, so its fault shows when a check has finished.
+    let state = crate::short_folder();
+    let owner = state.path().join("owner.json");
+    fs::write(&owner, r#"{"version":99}"#).expect("written");
+    let was_written = watch(state.path(), WatchFlags::MODIFY);
+
+    let credentials = "secret_file = 'other-secret'\ntls.ca = 'ca.pem'";
+    edit(&agent, &format!("{credentials}\nstate_dir = {:?}", state.path()));
+    block_until("the first check", || is_reported("needs a newer agent"));
+    let was_read = watch(&secret, WatchFlags::OPEN);
+    fs::remove_file(owner).expect("removed");
+    block_until("the second check", || !is_reported("needs a newer agent"));
+    let (was_written, was_read) = (was_written(), was_read());
+
+    fs::write(secret, "too short").expect("written");
+    block_until("a changed file is loaded", || is_reported("secret 1 in"));
+
+    edit(&agent, SECURE);
+    let log = reload(&mut agent, true);
+    let was_logged = log.lines().any(|it| it.contains("WARN") && !it.contains("pending"));
+    assert_eq!((was_written, was_read, was_logged), (false, false, false), "{log}");
+}
