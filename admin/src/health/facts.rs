@@ -63,6 +63,8 @@ pub(super) struct Facts<'a> {
     /// The seeds whose lookups fail or are slow. It is left empty for writes, whose verdict does not
     /// depend on it.
     pub(super) lookup_troubles: BTreeMap<Arc<str>, LookupTrouble>,
+    /// The seeds that the node waits for, which excludes itself. It is left empty once it has state.
+    pub(super) silent_seeds: Vec<String>,
     pub(super) busy_seed: Option<SocketAddr>,
     /// Why a seed cannot be reached and what to do, if the transport has reported both.
     pub(super) seed_failure: Option<String>,
@@ -110,6 +112,7 @@ impl Facts<'_> {
             missing_peers,
             has_only_stored_peers,
             lookup_troubles: BTreeMap::new(),
+            silent_seeds: if has_state { Vec::new() } else { silent_seeds(node) },
             busy_seed: checkup.rejections.busy_seed(),
             seed_failure: checkup.rejections.seed_failure(),
             time_awake: checkup.time_awake(&stats),

@@ -316,8 +316,9 @@ impl Facts<'_> {
         };
         let (unresolved, contacted): (Vec<_>, Vec<_>) =
             configured.into_iter().partition(is_unresolved);
-        let remedy = if contacted.is_empty() && !unresolved.is_empty() {
-            "make sure that the name of a seed resolves on this host".to_owned()
+        let awaits_reply = contacted.iter().any(|seed| self.silent_seeds.contains(seed));
+        let remedy = if !awaits_reply && !unresolved.is_empty() {
+            format!("make sure that this host can resolve {}", listed(&unresolved))
         } else {
             self.seed_advice("a seed", &contacted)
         };

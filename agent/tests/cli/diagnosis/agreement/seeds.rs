@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use chitchat_test_support::ports::reserved_addr;
 use chitchat_test_support::process::output;
 use chitchat_test_support::wait::block_until;
 
@@ -12,6 +13,8 @@ use super::displays::Displays;
 use crate::agent::{Agent, command};
 
 const CAUSE: &str = "failed to lookup address information";
+/// Stands for the address of the agent in its seeds.
+const OWN: &str = "OWN";
 const MOUNT: &str = r#"mount --bind "$0/hosts" /etc/hosts
     mount --bind "$0/nsswitch.conf" /etc/nsswitch.conf
     exec "$@""#;
@@ -24,12 +27,16 @@ fn with_resolver(etc: &Path) -> Command {
     command
 }
 
-fn start(etc: &Path, node: &str, seed: &str) -> Agent {
-    let folder = crate::short_folder();
+fn start(etc: &Path, node: &str, seeds: &str) -> Agent {
+    let (folder, own) = (crate::short_folder(), reserved_addr().to_string());
+    let seeds = &seeds.replace(OWN, &own);
     let inner = command(folder.path(), node);
     let mut command = with_resolver(etc);
     command.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.arg(inner.get_program()).args(inner.get_args()).args(["--seeds", seed]);
+    let mut args = Vec::from_iter(inner.get_args());
+    let listen = args.iter().position(|arg| *arg == "--listen").expect("the flag");
+    args[listen + 1] = own.as_ref();
+    command.arg(inner.get_program()).args(args).args(["--seeds", seeds]);
     Agent::start_command(&mut command, folder)
 }
 
@@ -50,9 +57,10 @@ pub(super) async fn check(displays: &mut Displays) {
     let seed = Agent::start("seed", &[]);
     let name = seed.addr().replace("127.0.0.1", "seed.test");
     let [alone, with_peer] = ["alone", "with-peer"].map(|node| start(etc, node, &name));
+    let own_seed = start(etc, "own-seed", &format!("{OWN},{name}"));
     with_peer.run(&["join", seed.addr()]).success();
 
-    for (agent, level) in [(&alone, "bad"), (&with_peer, "warning")] {
+    for (agent, level) in [(&alone, "bad"), (&own_seed, "bad"), (&with_peer, "warning")] {
         let first = format!(r#""problems":[{{"kind":"unresolved","level":"{level}""#);
         block_until("it is the first problem", || agent.get("/v1/condition").contains(&first));
         displays.name(&server(agent), "unresolved", CAUSE, &["firewall"]).await;
@@ -62,8 +70,11 @@ pub(super) async fn check(displays: &mut Displays) {
         assert_eq!(doctor.code == Some(0), level == "warning", "{doctor:?}");
     }
 
+    let warning = own_seed.run(&["set", "k", "v"]).err;
+    assert!(warning.contains(&format!("can resolve {name}")), "{warning}");
+
     fs::write(&hosts, "127.0.0.1 seed.test\n").expect("written");
-    for agent in [&alone, &with_peer] {
+    for agent in [&alone, &own_seed, &with_peer] {
         displays.stop_naming(&server(agent), CAUSE).await;
     }
 }
