@@ -5,6 +5,7 @@ use chitchat_admin::api::{self, NodeCondition, Problem, ProblemKind};
 use super::{Finding, Findings, Level};
 use crate::agent::WITH_CHANGES;
 use crate::client::Client;
+use crate::state::Inspection;
 
 /// Returns the kinds of its problems. `has_agent_checked` says whether `findings` has the agent's own.
 pub(super) async fn examine(
@@ -25,7 +26,9 @@ pub(super) async fn examine(
     let of_files = [ProblemKind::Storage, ProblemKind::Credentials];
     for problem in problems.iter().filter(|problem| of_files.contains(&problem.kind)) {
         findings.0.retain(|finding| {
-            let is_same = finding.level == Level::Fault && finding.subject == subject(problem.kind);
+            let is_unusable =
+                finding.level == Level::Fault || finding.text.starts_with(Inspection::WRITES_FAIL);
+            let is_same = is_unusable && finding.subject == subject(problem.kind);
             !is_same || finding.text.starts_with(WITH_CHANGES)
         });
     }

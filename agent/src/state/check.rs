@@ -39,6 +39,9 @@ pub(crate) struct Inspection {
 }
 
 impl Inspection {
+    /// Starts the warning about a default directory that cannot be used.
+    pub(crate) const WRITES_FAIL: &str = "writes without a time to live will fail";
+
     /// Names the overridden keys and their effective values, if there are any.
     pub(crate) fn describe_overridden(&self) -> Option<String> {
         const SHOWN_LEN: usize = 60;
@@ -71,7 +74,7 @@ pub(crate) fn check(config: &Config) -> Result<Inspection, Failure> {
     let user = rustix::process::geteuid().as_raw();
     let is_of_another_user = path.metadata().is_ok_and(|found| ![0, user].contains(&found.uid()));
     let warning = if location.is_default() {
-        format!("writes without a time to live will fail: {}", location.explain(&error))
+        format!("{}: {}", Inspection::WRITES_FAIL, location.explain(&error))
     } else if error.kind() == ErrorKind::PermissionDenied && is_of_another_user {
         let path = path.display();
         format!("this user cannot write to the state directory {path}; run the check as its owner")

@@ -5,10 +5,12 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::PathBuf;
 
 use chitchat::tls::{ClusterCa, generate_secret};
+use chitchat_test_support::wait::block_until;
 
 use super::agents::{SECRET, folder_with, server, set_mode, start};
 use super::displays::Displays;
 use crate::agent::Agent;
+use crate::process::without_privileges;
 
 /// A way to break a file.
 #[derive(Clone, Copy)]
@@ -151,4 +153,41 @@ async fn check_revocation(displays: &mut Displays) {
     set_mode(&written.key, 0o644);
     agent.run(&["reload"]).success();
     displays.stop_naming(&server(&agent), "revoked").await;
+}
+
+#[test]
+#[allow(clippy::print_stderr, reason = "the output has to say what was not run")]
+fn a_default_directory_in_use_has_one_fault_if_it_is_given_to_another_user() {
+    if !rustix::process::getuid().is_root() {
+        return eprintln!("skipped: only root can give a file to another user");
+    }
+
+    let folder = crate::short_folder();
+    set_mode(folder.path(), 0o777);
+    let home = folder.path().join("home");
+    let mut command = without_privileges(["agent", "--json", "--cluster=test", "--node=a"]);
+    command.args(["--config=/dev/null", "--transport=udp", "--insecure", "--listen=127.0.0.1:0"]);
+    command.args(["--admin-socket=admin.sock", "--admin-http=127.0.0.1:0"]);
+    let agent =
+        Agent::start_command(command.env("XDG_STATE_HOME", &home).current_dir(&folder), folder);
+    agent.run(&["set", "k", "v"]).success();
+    let mut directories = home.join("chitchat").read_dir().expect("it exists");
+    let directory = directories.next().expect("a directory").expect("read").path();
+
+    // The count of findings about the state, and whether the page shows a problem.
+    let verdicts = || {
+        let doctor = agent.run(&["doctor"]).out;
+        let count = doctor.lines().filter(|it| it.split_whitespace().nth(1) == Some("state"));
+        (count.count(), agent.get("/v1/condition").contains(r#""kind":"storage""#))
+    };
+    assert_eq!(verdicts(), (0, false));
+
+    let found = [directory.join("state.db"), directory].map(|path| {
+        let repair = Damage::OwnedByRoot.apply(path);
+        let damaged = verdicts();
+        repair();
+        block_until("the problem is over", || verdicts() == (0, false));
+        damaged
+    });
+    assert_eq!(found, [(1, true); 2]);
 }
