@@ -82,7 +82,7 @@ impl ConfigSource {
         if changed.contains(&"state_dir") {
             state::check_pending(new).map_err(|fault| FileFault {
                 summary: format!("cannot use the state directory: {}", fault.summary),
-                ..fault
+                details: format!("cannot use the state directory {}", fault.details),
             })?;
         }
         Ok(())

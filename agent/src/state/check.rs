@@ -113,7 +113,9 @@ pub(crate) fn check_pending(config: &Config) -> Result<(), FileFault> {
 
 /// The errors of this module name at most a file, and not its directory.
 fn fault(location: &Location, error: &io::Error) -> FileFault {
-    FileFault { summary: error.to_string(), details: location.describe(error) }
+    let path = location.shown();
+    let cause = crate::ownership::explain(error, path, Access::READ_OK | Access::WRITE_OK);
+    FileFault { summary: error.to_string(), details: format!("{}: {cause}", path.display()) }
 }
 
 fn check_writable(path: &Path, probe: fn(&Path) -> io::Result<()>) -> io::Result<()> {

@@ -117,6 +117,7 @@ impl Displays {
 
         let doctor = server.run(&["doctor"]).await.out;
         assert_eq!(doctor.to_lowercase().matches(cause).count(), 1, "{cause}: {doctor}");
+        assert!(!doctor.contains("not usable (cannot use the state directory"), "{doctor}");
     }
 
     /// Waits until the node has no problem, and neither `doctor` nor any part of the page names `cause`.

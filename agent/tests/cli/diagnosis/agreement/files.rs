@@ -106,7 +106,7 @@ pub(super) async fn check(displays: &mut Displays) {
     } else {
         eprintln!("skipped: only root can give a file to another user");
     }
-    check_cases(displays, &cases, &["state directory state"]).await;
+    check_cases(displays, &cases, &["state: "]).await;
 
     let other_secret = SETTINGS.replace("'secret'", "'confidential'");
     let other_state = SETTINGS.replace("'state'", "'secret/confidential'");
