@@ -28,8 +28,8 @@ pub enum LookupTrouble {
 
 impl LookupTrouble {
     fn of(seed: &Seed) -> Option<LookupTrouble> {
-        match seed.error.clone() {
-            Some(error) => Some(Self::Failing { error, is_lasting: seed.is_failure_reported }),
+        match seed.failure.clone() {
+            Some((_, error)) => Some(Self::Failing { error, is_lasting: seed.is_failure_reported }),
             None => seed.is_slow.then_some(Self::Slow { has_addrs: !seed.addrs.is_empty() }),
         }
     }

@@ -41,10 +41,8 @@ pub(crate) struct Seeds {
 pub(crate) struct Seed {
     /// Empty until it is resolved. A seed that no longer resolves keeps its last addresses.
     pub(crate) addrs: BTreeSet<SocketAddr>,
-    /// The start of the first lookup that has failed since the last success.
-    pub(crate) failing_since: Option<Instant>,
-    /// The error of the latest of those lookups.
-    pub(crate) error: Option<Arc<str>>,
+    /// The start of the first lookup that has failed since the last success, and the latest error.
+    pub(crate) failure: Option<(Instant, Arc<str>)>,
     /// Whether those failures have been reported.
     pub(crate) is_failure_reported: bool,
     /// Whether a slow lookup has been reported, and no quick one has followed.
@@ -55,7 +53,7 @@ pub(crate) struct Seed {
 
 impl Seed {
     pub(crate) fn is_failing(&self) -> bool {
-        self.failing_since.is_some()
+        self.failure.is_some()
     }
 }
 
@@ -123,7 +121,7 @@ impl Seeds {
     /// Returns the first time after `after` at which a failing name's [`FAILURE_GRACE`] ends.
     pub(crate) fn next_end_of_grace(&self, after: Instant) -> Option<Instant> {
         let ends =
-            self.by_name.values().filter_map(|seed| Some(seed.failing_since? + FAILURE_GRACE));
+            self.by_name.values().filter_map(|seed| Some(seed.failure.as_ref()?.0 + FAILURE_GRACE));
         ends.filter(|end| *end > after).min()
     }
 

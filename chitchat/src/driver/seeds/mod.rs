@@ -253,7 +253,7 @@ impl Lookup {
         let Some(seed) = self.seed(&mut core) else { return };
 
         seed.asked_at = Some(self.started_at);
-        (seed.failing_since, seed.error) = (None, None);
+        seed.failure = None;
         let was_reported = std::mem::take(&mut seed.is_failure_reported);
         if seed.addrs != *addrs {
             seed.addrs.clone_from(addrs);
@@ -273,8 +273,8 @@ impl Lookup {
         let Ok(mut core) = self.shared.core() else { return };
         let Some(seed) = self.seed(&mut core) else { return };
 
-        seed.error = Some(error.into());
-        let failing_since = *seed.failing_since.get_or_insert(self.started_at);
+        let failing_since = seed.failure.as_ref().map_or(self.started_at, |(since, _)| *since);
+        seed.failure = Some((failing_since, error.into()));
         if seed.is_failure_reported || failing_since.elapsed() < FAILURE_GRACE {
             return;
         }
