@@ -146,14 +146,6 @@ impl Target {
         }
     }
 
-    /// Names the node in the same way from any working directory.
-    pub(super) fn absolute_name(&self) -> String {
-        match std::path::absolute(self.path()) {
-            Ok(path) if !self.is_http() => path.display().to_string(),
-            _ => self.name(),
-        }
-    }
-
     /// The addresses of an HTTP target; none for a socket.
     pub(super) async fn resolve(&self) -> Result<Vec<SocketAddr>, Failure> {
         let Some(url) = &self.url else { return Ok(Vec::new()) };

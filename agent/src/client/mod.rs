@@ -75,11 +75,6 @@ impl Client {
         self.target.is_http()
     }
 
-    /// The absolute path of the node's socket, or its URL.
-    pub(crate) fn address(&self) -> String {
-        self.target.absolute_name()
-    }
-
     /// Identifies the agent's current socket, if there is one, without connecting to it.
     pub(crate) fn socket_id(&self) -> Option<SocketId> {
         self.target.socket_id()

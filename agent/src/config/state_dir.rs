@@ -6,7 +6,7 @@ use chitchat::ChitchatConfig;
 
 use super::Values;
 
-/// The value that turns storing off. Unlike a word, it cannot be the name of a directory.
+/// The path that turns storing off. Unlike a word, it cannot name a real file or directory.
 pub(crate) const OFF: &str = "/dev/null";
 /// How many characters of each id the name of a default directory shows.
 const SHOWN_LEN: usize = 40;

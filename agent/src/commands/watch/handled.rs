@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use chitchat_admin::api::Broadcast;
+use chitchat_admin::api::{Broadcast, Nodes};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
@@ -29,15 +29,19 @@ const CAPACITY: usize = 100_000;
 /// A longer file is compacted.
 const MAX_FILE_LEN: u64 = (2 * CAPACITY * LINE_LEN) as u64;
 
+const MAY_REPEAT: &str = "a restart can repeat the commands that run until this is fixed";
+
 /// Identifies a broadcast. Includes the text, so that a forged copy does not hide the real one.
 pub(super) fn fingerprint(broadcast: &Broadcast) -> u128 {
     hash([&broadcast.node_id, &broadcast.id, &broadcast.topic, &broadcast.text])
 }
 
 /// Names the default file. Never change the result, or commands would be repeated.
-fn default_name(agent: &str, topic: &str, command: &[String]) -> String {
-    let fields = [agent, topic].into_iter().chain(command.iter().map(String::as_str));
-    format!("watch-{:032x}", hash(fields))
+///
+/// The ids stand for the agent, because hosts with the same socket path can share a home directory.
+pub(super) fn default_name(agent: &Nodes, topic: &str, command: &[String]) -> String {
+    let fields = [&agent.cluster_id, &agent.self_node_id, topic].into_iter();
+    format!("watch-{:032x}", hash(fields.chain(command.iter().map(String::as_str))))
 }
 
 fn hash(fields: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u128 {
@@ -77,39 +81,47 @@ pub(super) struct Handled {
     /// Whether this `watch` or an earlier one has reached its agent with this file.
     has_begun: bool,
     file: Option<(PathBuf, File)>,
-    /// The user has not asked for the file, so `watch` continues without it after an error.
-    is_default_file: bool,
+    /// The name of the default file. The user has not asked for that, so `watch` continues without
+    /// it after an error, and tries it again for each broadcast.
+    default_name: Option<String>,
     undo: Undo,
 }
 
 impl Handled {
-    /// Locks and reads a file, or creates it.
     pub(super) fn open(path: &Path) -> Result<Handled, Failure> {
-        Handled::read(path).map_err(|error| {
+        let mut handled = Handled::default();
+        handled.attach(path).map_err(|error| {
             Failure::of_named_file(
                 &error,
                 format!("cannot use {path:?}: {error}; check --remember"),
             )
-        })
+        })?;
+        Ok(handled)
     }
 
-    /// Opens the default file for this command, or warns and returns `None`.
-    pub(super) fn open_default(agent: &str, topic: &str, command: &[String]) -> Option<Handled> {
-        let path = state::prepare_default_file(&default_name(agent, topic, command));
-        let opened = path.map_err(|error| error.to_string()).and_then(|path| {
-            Handled::read(&path).map_err(|error| format!("{}: {error}", path.display()))
-        });
+    /// Opens the default file of this name. If that fails, it warns, and has no file for now.
+    pub(super) fn open_default(name: String) -> Handled {
+        let mut handled =
+            Handled { default_name: Some(name), has_begun: true, ..Handled::default() };
 
-        let warn = |error: &String| {
+        if let Err(error) = handled.attach_default() {
             output::notice(&format!(
-                "warning: skipping earlier broadcasts, as with --new, because the handled ones \
-                 cannot be recorded in {error}; choose another file with --remember"
+                "warning: cannot use {error}; skipping earlier broadcasts, as with --new, and \
+                 {MAY_REPEAT}"
             ));
-        };
-        Some(Handled { is_default_file: true, ..opened.inspect_err(warn).ok()? })
+        }
+        handled
     }
 
-    fn read(path: &Path) -> io::Result<Handled> {
+    fn attach_default(&mut self) -> io::Result<()> {
+        let (Some(name), None) = (&self.default_name, &self.file) else { return Ok(()) };
+
+        let path = state::prepare_default_file(name)?;
+        self.attach(&path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+    }
+
+    /// Locks a file or creates it, and merges it with what is in memory.
+    fn attach(&mut self, path: &Path) -> io::Result<()> {
         let foreign = || io::Error::other("it is not a list of handled broadcasts");
         if path.exists() && !path.is_file() {
             return Err(foreign());
@@ -122,22 +134,36 @@ impl Handled {
             return Err(foreign());
         }
 
-        let mut handled = Handled { has_begun: !content.is_empty(), ..Handled::default() };
+        self.has_begun |= !content.is_empty();
+        self.merge(&String::from_utf8_lossy(&content));
+
+        // Follow links, because the file is replaced.
+        self.file = Some((path.canonicalize()?, file));
+        self.compact().inspect_err(|_| self.file = None)
+    }
+
+    /// Adds the lines of a file, which are older than what is in memory.
+    fn merge(&mut self, content: &str) {
+        let (recent, recent_newest) = (std::mem::take(&mut self.order), self.newest.take());
+        self.fingerprints.clear();
+
         // A crash may have truncated the last line. In that case, its command has not run.
-        for line in String::from_utf8_lossy(&content).lines() {
+        for line in content.lines() {
             if let Ok(fingerprint) = u128::from_str_radix(line, 16)
                 && line.len() + 1 == LINE_LEN
             {
-                handled.keep(fingerprint);
+                self.keep(fingerprint);
             } else if let Ok(newest) = serde_json::from_str(line) {
-                handled.newest = Some(newest);
+                self.newest = Some(newest);
             }
         }
 
-        // Follow links, because the file is replaced.
-        handled.file = Some((path.canonicalize()?, file));
-        handled.compact()?;
-        Ok(handled)
+        for fingerprint in recent {
+            if !self.contains(fingerprint) {
+                self.keep(fingerprint);
+            }
+        }
+        self.newest = recent_newest.or(self.newest.take());
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -170,6 +196,9 @@ impl Handled {
         fingerprint: u128,
         newest: Option<Newest>,
     ) -> Result<(), Failure> {
+        // The warning about it still applies.
+        let _ = self.attach_default();
+
         let written = self.append(fingerprint, newest).and_then(|()| self.sync());
         written.or_else(|error| self.give_up_file(&error))
     }
@@ -231,13 +260,13 @@ impl Handled {
     /// Closes the file after an error, and fails if the user has asked for it.
     fn give_up_file(&mut self, error: &io::Error) -> Result<(), Failure> {
         let path = self.file.take().map(|(path, _)| path).unwrap_or_default();
-        let problem =
-            format!("cannot write {path:?}: {error}; restart `watch` once the file is writable");
-        if !self.is_default_file {
-            return Err(Failure::failed(problem));
+        let problem = format!("cannot write {path:?}: {error}");
+        if self.default_name.is_none() {
+            let remedy = "restart `watch` once the file is writable";
+            return Err(Failure::failed(format!("{problem}; {remedy}")));
         }
 
-        output::notice(&format!("warning: {problem}"));
+        output::notice(&format!("warning: {problem}; {MAY_REPEAT}"));
         Ok(())
     }
 
@@ -290,7 +319,7 @@ fn replace_file(path: &Path, content: &str) -> io::Result<File> {
     // Its errors would name the temporary file.
     let mut draft = NamedTempFile::new_in(folder).map_err(|error| error.kind())?;
     lock(draft.as_file())?;
-    draft.write_all(content.as_bytes())?;
+    draft.as_file_mut().write_all(content.as_bytes())?;
     draft.as_file().sync_all()?;
     let file = draft.persist(path)?;
     File::open(folder)?.sync_all()?;

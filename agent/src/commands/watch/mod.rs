@@ -35,8 +35,8 @@ pub(crate) struct WatchArgs {
     prefix: String,
     /// Watch broadcasts on this topic instead of keys, starting with the unexpired ones.
     ///
-    /// With --exec, the command runs once per broadcast and receives it as a line of JSON. It does
-    /// not run again after a restart of `watch`, so it can safely reboot the host.
+    /// With --exec, the command runs once per broadcast and receives it as a line of JSON. See
+    /// --remember for how that holds across restarts, so that the command can even reboot the host.
     #[arg(long, conflicts_with_all = ["prefix", "no_wait", "skip_renewals"])]
     topic: Option<String>,
     /// Skip broadcasts sent before now, or with --remember, before the file was first used.

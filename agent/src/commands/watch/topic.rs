@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use super::WatchArgs;
 use super::backlog::Backlog;
-use super::handled::Handled;
-use crate::client::Client;
+use super::handled::{Handled, default_name};
+use crate::client::{Client, View};
 use crate::commands::broadcast::topic_path;
 use crate::commands::follow::{Handler, RETRY_INTERVAL, reconnect};
 use crate::config::OFF;
@@ -27,7 +27,7 @@ pub(super) async fn follow(
 ) -> Result<!, Failure> {
     let path = topic_path(topic)?;
     let client = Client::new(&args.target);
-    let backlog = RefCell::new(open_backlog(args, topic, &client)?);
+    let backlog = RefCell::new(open_backlog(args, topic, &client).await?);
     let added = Notify::new();
     tokio::select! {
         biased;
@@ -36,17 +36,18 @@ pub(super) async fn follow(
     }
 }
 
-fn open_backlog(args: &WatchArgs, topic: &str, client: &Client) -> Result<Backlog, Failure> {
-    let handled = match &args.remember {
-        Some(path) if path == Path::new(OFF) => Handled::default(),
-        Some(path) => Handled::open(path)?,
-        None if args.new || args.exec.is_empty() => Handled::default(),
-        None => match Handled::open_default(&client.address(), topic, &args.exec) {
-            Some(handled) => handled,
-            None => return Ok(Backlog::new(Handled::default(), true)),
-        },
-    };
+async fn open_backlog(args: &WatchArgs, topic: &str, client: &Client) -> Result<Backlog, Failure> {
+    let uses_default_file = args.remember.is_none() && !args.new && !args.exec.is_empty();
+    if uses_default_file {
+        // This only needs the ids, so it asks for a list that is almost always empty.
+        let agent = client.get_members("/v1/nodes?status=duplicate", View::Partial).await?;
+        let handled = Handled::open_default(default_name(&agent, topic, &args.exec));
+        let is_new_only = !handled.has_file();
+        return Ok(Backlog::new(handled, is_new_only));
+    }
 
+    let path = args.remember.as_deref().filter(|path| *path != Path::new(OFF));
+    let handled = path.map(Handled::open).transpose()?.unwrap_or_default();
     // A `watch` that continues a file must get what was sent while it restarted.
     let is_new_only = args.new && handled.is_first_use();
     Ok(Backlog::new(handled, is_new_only))

@@ -258,6 +258,7 @@ fn broadcasts_wait_for_a_busy_command_oldest_first_and_it_learns_what_it_missed(
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let script = "cat; until test -e go; do sleep 0.05; done";
     let mut command = chitchat(["watch", "--topic", "t", "--url", &url, "--exec-timeout", "1h"]);
+    command.arg("--remember=/dev/null");
     let mut watcher =
         Running::start(command.args(["--exec", "sh", "-c", script]).current_dir(&folder));
     let mut stream = accept(&listener);

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -38,22 +38,16 @@ impl ScriptedAgent {
         format!("http://{}", self.0.local_addr().expect("an address"))
     }
 
-    /// Returns the next connection, and its request.
-    pub(crate) fn accept(&self) -> (TcpStream, String) {
+    /// Answers one connection, closes it, and returns its request.
+    pub(crate) fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) -> String {
         let mut stream = accept(&self.0);
         let mut request = [0; 1_000];
         let len = stream.read(&mut request).expect("a request");
-        (stream, String::from_utf8_lossy(&request[..len]).into_owned())
-    }
-
-    /// Answers one connection, closes it, and returns its request.
-    pub(crate) fn serve(&self, broadcasts: impl FnOnce() -> Vec<Value>) -> String {
-        let (mut stream, request) = self.accept();
         write!(stream, "HTTP/1.1 200 OK\r\n\r\n").expect("taken");
         for broadcast in broadcasts() {
             writeln!(stream, "{broadcast}").expect("taken");
         }
-        request
+        String::from_utf8_lossy(&request[..len]).into_owned()
     }
 }
 
@@ -141,7 +135,7 @@ fn a_broadcast_that_is_still_waiting_at_a_reconnect_is_handled_once() {
     let folder = crate::short_folder();
     let agent = ScriptedAgent::new();
     let script = "cat; until test -e go; do sleep 0.05; done";
-    let args = ["--exec-timeout=1h", "--exec", "sh", "-c", script];
+    let args = ["--remember=/dev/null", "--exec-timeout=1h", "--exec", "sh", "-c", script];
     let mut watcher = agent.watch_with(folder.path(), &args);
 
     for count in [2, 3] {
