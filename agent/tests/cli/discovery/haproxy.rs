@@ -5,7 +5,7 @@ mod clients;
 mod network;
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -199,7 +199,7 @@ fn a_server_is_unlisted_while_it_hangs() {
     block_until("it serves again", || client.post() == Ok(server.addr));
 }
 
-/// An old worker would send that client's next request to a server that has stopped.
+/// An old worker would send such a client's next request to a server that has stopped.
 #[test]
 fn an_idle_client_does_not_keep_an_old_worker_beyond_the_drain() {
     let Some(balancer) = Balancer::start() else { return };
@@ -210,6 +210,7 @@ fn an_idle_client_does_not_keep_an_old_worker_beyond_the_drain() {
     balancer.until_listed(&[server.addr]);
     balancer.until_old_workers_exit();
     let mut client = Client::new(balancer.addr);
+    let _without_request = TcpStream::connect(balancer.addr).expect("a connection");
     assert_eq!(client.post(), Ok(server.addr));
 
     server.hold.signal("TERM");
@@ -219,8 +220,10 @@ fn an_idle_client_does_not_keep_an_old_worker_beyond_the_drain() {
     let seconds = |text: &str, setting| -> Option<u32> {
         text.split_once(setting)?.1.split_once('s')?.0.parse().ok()
     };
-    let keep_alive = seconds(TEMPLATE, "timeout http-keep-alive ").expect("a timeout");
-    assert!(keep_alive < seconds(SERVICE_UNIT, "--drain ").expect("a drain"));
+    let drain = seconds(SERVICE_UNIT, "--drain ").expect("a drain");
+    for setting in ["timeout http-keep-alive ", "timeout http-request "] {
+        assert!(seconds(TEMPLATE, setting).expect("a timeout") < drain);
+    }
 }
 
 #[test]
