@@ -133,11 +133,13 @@ pub(crate) fn non_ca_warning(
     certificates: &[CertificateDer<'_>],
     template: &SanTemplate,
 ) -> Option<String> {
+    // The DNS name of a real CA can fit a template by chance.
+    let by_uri = if template.is_dns() { SanTemplate::standard() } else { template };
     let subjects: Vec<String> = certificates
         .iter()
         .filter(|certificate| may_issue(certificate, template))
         .filter_map(|certificate| parse(certificate))
-        .filter(|certificate| !is_ca(certificate) || names_a_node(certificate.as_raw(), template))
+        .filter(|certificate| !is_ca(certificate) || names_a_node(certificate.as_raw(), by_uri))
         .map(|certificate| format!("\"{}\"", shown_name(certificate.subject())))
         .collect();
 

@@ -61,6 +61,7 @@ pub(crate) fn to_identity(
         Error::CertNotValidYet { not_before, .. } => {
             IdentityError::NotYetValid { san, not_before: system_time(*not_before) }
         }
+        Error::EndEntityUsedAsCa => IdentityError::NotListed { san },
         Error::CertRevoked => IdentityError::Revoked { san },
         Error::UnknownRevocationStatus => IdentityError::RevocationUnknown { san },
         Error::UnknownIssuer if chain.is_from_secret() => IdentityError::WrongSecret { san },

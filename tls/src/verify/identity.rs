@@ -255,6 +255,17 @@ pub enum IdentityError {
         /// The algorithm, the CA that uses it, and the provider that has it.
         reason: Arc<str>,
     },
+    /// A trusted certificate that is no CA, and only admits itself, has signed this one. Its kind is
+    /// `not_allowed`.
+    #[error(
+        "the certificate{} is not in the CA file, and its issuer there is no CA; if it renews a \
+         self-signed certificate, add it to all CA files, and otherwise issue it from a CA",
+        named(.san)
+    )]
+    NotListed {
+        /// The name in the certificate.
+        san: Option<Arc<str>>,
+    },
 }
 
 impl IdentityError {
@@ -275,7 +286,7 @@ impl IdentityError {
             Self::RevocationUnknown { .. } => "revocation_unknown",
             Self::RevocationListUnusable { .. } => "revocation_list_unusable",
             Self::WrongPurpose { .. } | Self::WrongIssuerPurpose { .. } => "wrong_purpose",
-            Self::NotAllowed { .. } => "not_allowed",
+            Self::NotAllowed { .. } | Self::NotListed { .. } => "not_allowed",
             Self::NoSan { .. } => "no_san",
             Self::SeveralSans { .. } => "several_sans",
             Self::BadSan { .. } => "bad_san",
@@ -296,6 +307,7 @@ impl IdentityError {
             | Self::NotYetValid { san, .. }
             | Self::Revoked { san }
             | Self::WrongSecret { san }
+            | Self::NotListed { san }
             | Self::WrongIssuerPurpose { san, .. }
             | Self::UnsupportedAlgorithm { san, .. }
             | Self::RevocationUnknown { san }

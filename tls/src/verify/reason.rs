@@ -20,9 +20,7 @@ pub(crate) fn reason(error: &Error) -> String {
         }
         Error::BadDer | Error::TrailingData(_) => "its encoding is damaged or not X.509",
         Error::CaUsedAsEndEntity => "the node's own certificate is marked as a CA",
-        Error::EndEntityUsedAsCa => {
-            "its issuer is not marked as a CA, and is trusted only as that exact certificate"
-        }
+        Error::EndEntityUsedAsCa => "an issuer's certificate is not marked as a CA",
         Error::InvalidCertValidity => "its validity ends before it begins",
         Error::InvalidSignatureForPublicKey | Error::InvalidCrlSignatureForPublicKey => {
             "it was not made with the key of the issuer of that name"

@@ -45,6 +45,13 @@ impl Party {
         TlsConfig::builder().der(TlsMaterial::new(file, chain, key)).build().unwrap()
     }
 
+    fn config_with_dns_names(&self, issuer: &Party) -> TlsConfig {
+        let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());
+        let (file, chain) = (vec![issuer.signed_by(issuer)], vec![self.signed_by(issuer)]);
+        let builder = TlsConfig::builder().der(TlsMaterial::new(file, chain, key));
+        builder.san_template("DNS:{node_id}.{cluster_id}.example.org").build().unwrap()
+    }
+
     fn node(&self, own: &CertificateDer<'static>, file: &[&CertificateDer<'static>]) -> NodeTls {
         self.config(&[own], file).bind(CLUSTER, self.id).unwrap()
     }
@@ -78,7 +85,7 @@ fn a_listed_node_cannot_issue_a_certificate() {
         let issued = unlisted.signed_by(&b);
         let config = unlisted.config(&[&issued], &file);
         let error = config.bind(CLUSTER, "unlisted").unwrap_err().to_string();
-        assert!(error.contains("only as that exact certificate"), "{error}");
+        assert!(error.contains("is not in the CA file"), "{error}");
 
         let peer = config.bind_unchecked(CLUSTER, "unlisted").unwrap();
         assert!(Handshake::between(&peer, &us).server.is_err());
@@ -133,11 +140,7 @@ fn the_template_decides_whether_an_unmarked_certificate_names_a_node() {
 
     for (name, can_issue) in [("b.c.example.org", false), ("pki.example.org", true)] {
         issuer.params.subject_alt_names = vec![SanType::DnsName(name.try_into().unwrap())];
-        let key = PrivateKeyDer::Pkcs8(a.key.serialize_der().into());
-        let material =
-            TlsMaterial::new(vec![issuer.signed_by(&issuer)], vec![a.signed_by(&issuer)], key);
-        let template = "DNS:{node_id}.{cluster_id}.example.org";
-        let config = TlsConfig::builder().der(material).san_template(template).build().unwrap();
+        let config = a.config_with_dns_names(&issuer);
 
         assert_eq!(config.bind(CLUSTER, "a").is_ok(), can_issue, "{name}");
     }
@@ -154,4 +157,14 @@ fn a_renewed_certificate_stands_in_for_the_old_one_only_if_it_is_a_ca() {
 
         assert_eq!(BTreeSet::from_iter(numbers.into_values()).len(), expected);
     }
+}
+
+#[test]
+fn a_ca_may_have_a_dns_name_that_fits_the_template() {
+    let (mut root, mut a) = (Party::new("root", MARKED_AS_CA), Party::new("a", IsCa::NoCa));
+    for (party, name) in [(&mut root, "ca.c.example.org"), (&mut a, "a.c.example.org")] {
+        party.params.subject_alt_names = vec![SanType::DnsName(name.try_into().unwrap())];
+    }
+
+    assert_eq!(a.config_with_dns_names(&root).warnings(), [""; 0]);
 }

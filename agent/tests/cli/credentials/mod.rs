@@ -3,6 +3,7 @@
 mod cert;
 mod expiry;
 mod leaks;
+pub(crate) mod listed;
 #[cfg(target_os = "linux")]
 mod mounts;
 mod revocation;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::agent::{Agent, detecting, silent_address};
+use crate::credentials::listed::NODE_MARKED_AS_CA;
 use crate::process::{Running, chitchat, run};
 
 /// A host with the configuration and certificate of node `a` in the cluster `test`.
@@ -43,11 +44,11 @@ impl Host {
 }
 
 #[test]
-fn the_log_the_check_and_the_doctor_warn_about_a_node_in_the_ca_file() {
+fn the_log_the_check_and_the_doctor_warn_about_a_node_that_can_issue_certificates() {
     const WARNING: &str = "can issue a certificate for any node";
     let host = Host::new("listen = '127.0.0.1:0'", IssueOptions::new("a"));
-    let read = |name| std::fs::read(host.path().join(name)).expect("it exists");
-    let both = [read("ca.pem"), read("cert.pem")].concat();
+    let ca = std::fs::read(host.path().join("ca.pem")).expect("it exists");
+    let both = [&ca, NODE_MARKED_AS_CA].concat();
     std::fs::write(host.path().join("ca.pem"), both).expect("written");
 
     assert_found(&host.findings(), &["warning certificate", WARNING]);

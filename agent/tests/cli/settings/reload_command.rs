@@ -7,6 +7,7 @@ use chitchat::tls::ClusterCa;
 use chitchat_test_support::ports::reserved_addr;
 
 use crate::agent::Agent;
+use crate::credentials::listed::NODE_MARKED_AS_CA;
 use crate::process::{Ended, chitchat, run};
 
 const SOCKET: &str = "[admin]\nsocket = 'admin.sock'";
@@ -73,8 +74,8 @@ fn the_warnings_about_settings_and_credentials_are_printed() {
     let configured = Configured::start();
     assert_eq!(configured.run_with(SOCKET, "reload").err, "");
 
-    let [ca, cert] = ["ca.pem", "cert.pem"].map(|name| configured.file.with_file_name(name));
-    let both = [&ca, &cert].map(|file| fs::read(file).expect("a file")).concat();
+    let ca = configured.file.with_file_name("ca.pem");
+    let both = [&fs::read(&ca).expect("a file"), NODE_MARKED_AS_CA].concat();
     fs::write(&ca, both).expect("written");
     let ended = configured.run_with(&format!("{SOCKET}\nshow = 'shard/*'"), "reload");
 
