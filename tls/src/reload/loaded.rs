@@ -14,7 +14,7 @@ use crate::provider::Secrets;
 use crate::reload::source::Parsed;
 use crate::secret::{self, SharedSecret};
 use crate::settings::Settings;
-use crate::verify::anchors::{AnchorInfo, non_ca_warning};
+use crate::verify::anchors::{AnchorInfo, doubtful_ca_warning};
 use crate::verify::chain::ChainVerifier;
 use crate::verify::reason::reason;
 use crate::verify::revocation::RevocationListError;
@@ -106,7 +106,7 @@ impl Loaded {
         if cas.crl_required {
             warnings.extend(cas.anchors_without_list().map(AnchorInfo::missing_list_warning));
         }
-        warnings.extend(non_ca_warning(&trust_anchors, &settings.template));
+        warnings.extend(doubtful_ca_warning(&trust_anchors, &settings.template));
         warnings.extend(settings.template.warning());
         let has_ca_settings = has_ca || cas.crl_required || !cas.lists.is_empty();
         if !secrets.is_empty() && has_ca_settings {

@@ -4,7 +4,7 @@
 //! root must still be able to revoke the intermediate CAs next to it. So this module works out
 //! which anchors issued which, and applies the revocation lists to that hierarchy.
 //!
-//! An anchor that is [no issuer](may_issue) is trusted only as that exact certificate. Otherwise,
+//! An anchor that is [no CA](Role::Pinned) is trusted only as that exact certificate. Otherwise,
 //! only revocation and expiry withdraw trust. An anchor's start date and other extensions are not
 //! enforced, and it needs no list from its issuer, because running clusters may depend on such an
 //! anchor.
@@ -21,7 +21,7 @@ use crate::name::check::names_a_node;
 use crate::name::san::SanTemplate;
 use crate::time_text::Utc;
 use crate::verify::revocation::RevocationLists;
-use crate::verify::x509::{Validity, is_valid_signature, parse, shown_name};
+use crate::verify::x509::{Validity, is_valid_signature, parse, subject};
 
 /// The maximum number of certificates that one warning names. A file may list every node.
 const MAX_NAMED: usize = 3;
@@ -119,28 +119,48 @@ impl AnchorInfo {
     }
 }
 
-/// Returns whether an anchor may issue certificates.
-///
-/// Some old roots lack basic constraints, so an unmarked anchor may, unless it belongs to a node.
-pub(crate) fn may_issue(certificate: &[u8], template: &SanTemplate) -> bool {
-    let is_marked_as_ca = parse(certificate)
-        .and_then(|certificate| Some(certificate.basic_constraints().ok()??.value.ca));
-    is_marked_as_ca.unwrap_or_else(|| !names_a_node(certificate, template))
+/// What an anchor's own certificate says about its purpose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Ca,
+    /// It may issue certificates, but does not seem to be meant for that.
+    DoubtfulCa,
+    /// It only admits itself.
+    Pinned,
 }
 
-/// Returns a warning if any anchors can issue certificates, but do not seem to be meant for that.
-pub(crate) fn non_ca_warning(
+impl Role {
+    pub(crate) fn of(der: &[u8], template: &SanTemplate) -> Role {
+        let Some(certificate) = parse(der) else { return Role::Ca };
+
+        // The DNS name of a real CA can fit a template by chance.
+        let by_uri = if template.is_dns() { SanTemplate::standard() } else { template };
+        let key_usage = certificate.key_usage().ok().flatten();
+        let signs_certificates = key_usage.is_none_or(|usage| usage.value.key_cert_sign());
+        // Version 1 has no extensions, so its roots cannot be marked.
+        let is_old_root = certificate.version() == X509Version::V1
+            && certificate.subject() == certificate.issuer();
+
+        let constraints = certificate.basic_constraints().ok().flatten();
+        match constraints.map(|constraints| constraints.value.ca) {
+            Some(true) if signs_certificates && !names_a_node(der, by_uri) => Role::Ca,
+            Some(false) => Role::Pinned,
+            None if is_old_root => Role::Ca,
+            None if names_a_node(der, template) => Role::Pinned,
+            _ => Role::DoubtfulCa,
+        }
+    }
+}
+
+/// Returns a warning if any anchors are [doubtful](Role::DoubtfulCa).
+pub(crate) fn doubtful_ca_warning(
     certificates: &[CertificateDer<'_>],
     template: &SanTemplate,
 ) -> Option<String> {
-    // The DNS name of a real CA can fit a template by chance.
-    let by_uri = if template.is_dns() { SanTemplate::standard() } else { template };
     let subjects: Vec<String> = certificates
         .iter()
-        .filter(|certificate| may_issue(certificate, template))
-        .filter_map(|certificate| parse(certificate))
-        .filter(|certificate| !is_ca(certificate) || names_a_node(certificate.as_raw(), by_uri))
-        .map(|certificate| format!("\"{}\"", shown_name(certificate.subject())))
+        .filter(|certificate| Role::of(certificate, template) == Role::DoubtfulCa)
+        .filter_map(|certificate| Some(format!("\"{}\"", subject(certificate)?)))
         .collect();
 
     let names = match subjects.len() {
@@ -153,17 +173,6 @@ pub(crate) fn non_ca_warning(
          ({names}), and anyone with the key of one can issue a certificate for any node; issue the \
          nodes' certificates from a CA, and trust only that"
     ))
-}
-
-/// Returns whether a certificate says that it may issue others.
-fn is_ca(certificate: &X509Certificate<'_>) -> bool {
-    // Version 1 has no extensions, so its roots cannot be marked.
-    if certificate.version() == X509Version::V1 {
-        return certificate.subject() == certificate.issuer();
-    }
-
-    let key_usage = certificate.key_usage().ok().flatten();
-    certificate.is_ca() && key_usage.is_none_or(|usage| usage.value.key_cert_sign())
 }
 
 /// Returns the status of each anchor. `certificates` and `anchors` are in the same order.

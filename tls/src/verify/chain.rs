@@ -20,7 +20,7 @@ use webpki::{
 use crate::error::TlsError;
 use crate::secret;
 use crate::settings::Settings;
-use crate::verify::anchors::{self, AnchorInfo, AnchorStatus};
+use crate::verify::anchors::{self, AnchorInfo, AnchorStatus, Role};
 use crate::verify::identity::PeerRole;
 use crate::verify::ignored_revocations::IgnoredRevocations;
 use crate::verify::known_chains::KnownChains;
@@ -93,14 +93,14 @@ impl ChainVerifier {
             let anchor = webpki::anchor_from_trusted_cert(ca)
                 .map_err(|error| TlsError::bad_certificate("a trusted CA", reason(&error)))?;
             let unlimited = Validity { not_before: UNIX_EPOCH, not_after: secret::never() };
-            let may_issue = anchors::may_issue(ca, &settings.template);
+            let is_pinned = Role::of(ca, &settings.template) == Role::Pinned;
             anchors.push(anchor.to_owned());
             anchor_infos.push(AnchorInfo {
                 fingerprint: fingerprint(settings.suite.common.hash_provider, ca),
                 subject: subject(ca).unwrap_or_default(),
                 validity: Validity::of(ca).unwrap_or(unlimited),
                 status: AnchorStatus::Trusted,
-                pinned: (!may_issue).then(|| ca.clone().into_owned()),
+                pinned: is_pinned.then(|| ca.clone().into_owned()),
             });
         }
 
