@@ -749,7 +749,8 @@ impl ChitchatHandle {
     /// least a second.
     ///
     /// The ports are free when this returns. Calling it again has no effect, and once it has been
-    /// polled, the node stops even if the future is dropped.
+    /// polled, the node stops even if the future is dropped. The last handle then frees the whole
+    /// state in one step, so with millions of keys, drop it in `spawn_blocking`.
     ///
     /// # Errors
     ///
