@@ -20,7 +20,7 @@ import {
 import { link } from './details.js';
 import { byId, keyed, make, patch, text } from './dom.js';
 import { only, toggleOnly } from './list.js';
-import { capital, plural, shortName, span, statusAndReason } from './words.js';
+import { capital, expiringCa, plural, shortName, span, statusAndReason } from './words.js';
 
 /** Dead nodes that are named under the headline. */
 const MAX_MISSING = 3;
@@ -96,7 +96,9 @@ function overdueRenewal() {
   if (left >= margin) return [];
 
   const end = left > 0 ? `expires in ${span(left)}` : 'has expired';
-  const reason = `this node's certificate or its CA ${end}`;
+  const own = nodes.get(self)?.certificate;
+  const ca = own && expiringCa(own);
+  const reason = `this node's ${ca ? `CA ${ca.name}` : 'certificate or its CA'} ${end}`;
   return [{ kind: 'expiring', level: 'warning', reason, remedy: 'renew it' }];
 }
 

@@ -47,7 +47,7 @@ const REACTIONS = {
     paint(arrange, headline, rejections, showTransfers, chart, trust, showTimeline);
     refreshCondition().then(() => paint(headline, details));
     refreshStats().then(() => paint(rows, headline));
-    refreshTrust().then(() => paint(trust, details));
+    refreshTrust().then(() => paint(headline, trust, details));
     refreshDetails();
   },
 };

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::quic::QuicTransport;
-use chitchat::tls::{ClusterCa, IssueOptions, TlsConfig, generate_secret};
+use chitchat::tls::{CaOptions, ClusterCa, IssueOptions, TlsConfig, generate_secret};
 use chitchat::transport::memory::MemoryNetwork;
 use chitchat::{ChitchatConfig, ChitchatHandle};
 use chitchat_admin::{router, serve};
@@ -193,6 +193,19 @@ async fn an_expiry_is_a_warning_when_it_is_one_for_the_doctor(browser: &Browser)
         browser.until_verdict(if is_overdue { &warning } else { "All 2 nodes are alive" }).await;
         stop(browser, [a, b]).await;
     }
+
+    let end = SystemTime::now() + DAY * 3 + 60 * MINUTE;
+    let options = CaOptions::default().common_name("old").validity(end - DAY * 365, end);
+    let expiring = ClusterCa::generate_with("test", options).expect("a CA");
+    let issue = |id| expiring.issue(id).expect("issued").tls_config().expect("valid");
+    let addr = reserved_addr();
+    let a = over_quic("a", &issue("a"), addr, None).await;
+    let b = over_quic("b", &issue("b"), reserved_addr(), Some(addr)).await;
+
+    browser.open(&page_of(&a).await).await;
+    let verdict = "document.getElementById('verdict').textContent";
+    browser.until(&format!("/^This node's CA old .* expires in 3 days/.test({verdict})")).await;
+    stop(browser, [a, b]).await;
 }
 
 /// Leaves the page first, which would otherwise log errors.
