@@ -223,16 +223,22 @@ pub fn ca_ancestors(credentials: &Credentials) -> &BTreeMap<String, BTreeSet<Str
     &credentials.generation.ancestors
 }
 
-/// Numbers the configured CAs, by fingerprint. Certificates that accept the same chains, as those
-/// of a CA that was renewed with its key and name, get the same number.
+/// Numbers the configured CAs, by fingerprint. The certificates of a CA that was renewed with its
+/// key and name get the same number.
 #[must_use]
 pub fn ca_numbers(credentials: &Credentials) -> BTreeMap<String, usize> {
     let cas = &credentials.generation.trust.cas;
-    let scopes = || cas.anchors.iter().zip(cas.anchor_infos.iter().map(|info| &info.pinned));
-    let number = |scope| scopes().take_while(|other| *other != scope).count();
+    let number = |anchor| cas.anchors.iter().take_while(|other| *other != anchor).count();
 
     let fingerprints = cas.anchor_infos.iter().map(|info| info.fingerprint.clone());
-    fingerprints.zip(scopes().map(number)).collect()
+    fingerprints.zip(cas.anchors.iter().map(number)).collect()
+}
+
+/// Returns the fingerprints of the trusted certificates that are no CAs, and only admit themselves.
+#[must_use]
+pub fn pinned_anchors(credentials: &Credentials) -> BTreeSet<String> {
+    let anchors = credentials.generation.trust.cas.anchor_infos.iter();
+    anchors.filter(|info| info.pinned.is_some()).map(|info| info.fingerprint.clone()).collect()
 }
 
 /// Returns when each configured CA expires, by fingerprint.

@@ -137,7 +137,9 @@ mod verify;
 pub mod __internal {
     pub use crate::builder::file_warnings;
     pub use crate::config::{check_files, unchanged_warning};
-    pub use crate::credentials::{ca_ancestors, ca_expiries, ca_numbers, expiring_intermediate};
+    pub use crate::credentials::{
+        ca_ancestors, ca_expiries, ca_numbers, expiring_intermediate, pinned_anchors,
+    };
     #[cfg(feature = "__fuzzing")]
     pub use crate::fuzzing::{claimed_san, named_node, uri_sans};
     pub use crate::read::read_certificates;

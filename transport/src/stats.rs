@@ -80,6 +80,10 @@ pub struct TransportStats {
     #[doc(hidden)]
     #[serde(skip)]
     pub ca_numbers: BTreeMap<String, usize>,
+    /// The trust anchors that are no CAs, and only admit themselves.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub pinned_anchors: BTreeSet<String>,
     /// When each configured CA expires, by fingerprint.
     #[doc(hidden)]
     #[serde(skip)]

@@ -31,9 +31,8 @@ pub struct Trust {
     /// The members that are dead or have left, and are therefore not counted.
     pub absent_nodes: Vec<String>,
     /// Those of them that must be updated before they return: all during a rotation, and otherwise
-    /// those that have missed one.
-    #[serde(default)]
-    pub nodes_to_update: Vec<String>,
+    /// those that have missed one. An older member does not report this.
+    pub nodes_to_update: Option<Vec<String>>,
     /// `bad` if members reject each other, and `warning` during a step of a rotation.
     pub level: Level,
     /// The state of the rotation, and what to do next, as text.

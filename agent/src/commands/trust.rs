@@ -67,7 +67,8 @@ pub(crate) async fn trust(args: &TrustArgs) -> Result<(), Failure> {
     };
 
     // The result of a wait says nothing about any absent node.
-    let to_update = if awaits_step { &trust.absent_nodes } else { &trust.nodes_to_update };
+    let to_update = trust.nodes_to_update.as_ref().filter(|_| !awaits_step);
+    let to_update = to_update.unwrap_or(&trust.absent_nodes);
     if !to_update.is_empty() {
         output::notice(&format!(
             "warning: these nodes are dead or have left, and were not counted; update them before \

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
-use chitchat_tls::__internal::ca_numbers;
+use chitchat_tls::__internal::{ca_numbers, pinned_anchors};
 use chitchat_tls::{NodeTls, TlsConfig, TlsMaterial, node_san};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -148,14 +148,15 @@ fn the_template_decides_whether_an_unmarked_certificate_names_a_node() {
 
 #[test]
 fn a_renewed_certificate_stands_in_for_the_old_one_only_if_it_is_a_ca() {
-    for (marking, expected) in [(MARKED_AS_CA, 2), (IsCa::ExplicitNoCa, 3)] {
+    for (marking, pinned) in [(MARKED_AS_CA, 1), (IsCa::ExplicitNoCa, 3)] {
         let (a, mut b) = (Party::new("a", IsCa::ExplicitNoCa), Party::new("b", marking));
         let (own, new) = (a.signed_by(&a), b.signed_by(&b));
         b.params.not_after = in_days(1).into();
 
-        let numbers = ca_numbers(&a.node(&own, &[&own, &new, &b.signed_by(&b)]).current());
+        let credentials = a.node(&own, &[&own, &new, &b.signed_by(&b)]).current();
 
-        assert_eq!(BTreeSet::from_iter(numbers.into_values()).len(), expected);
+        assert_eq!(BTreeSet::from_iter(ca_numbers(&credentials).into_values()).len(), 2);
+        assert_eq!(pinned_anchors(&credentials).len(), pinned);
     }
 }
 

@@ -56,8 +56,11 @@ pub(super) fn advise(tallies: &[Tally], total: usize) -> (Level, String) {
     match authorities[..] {
         [] => (Level::Info, "No live node has a secret or a certificate".to_owned()),
         [only] => (Level::Good, format!("{all_trust} {}", only.name)),
+        _ if tallies.iter().all(|tally| tally.is_listed_node) => {
+            (Level::Good, format!("{all_trust} the same {} certificates of nodes", tallies.len()))
+        }
         _ if has_secret => advise_with_secret(&authorities, &all_trust),
-        _ => advise_with_cas(&authorities, &issuers, &all_trust),
+        _ => advise_with_cas(tallies, &issuers, &all_trust),
     }
 }
 
@@ -80,9 +83,10 @@ fn advise_with_secret(authorities: &[&Authority], all_trust: &str) -> (Level, St
 }
 
 /// For several CAs that all members trust.
-fn advise_with_cas(cas: &[&Authority], issuers: &[&Authority], all_trust: &str) -> (Level, String) {
+fn advise_with_cas(cas: &[Tally], issuers: &[&Authority], all_trust: &str) -> (Level, String) {
     let count = cas.len();
-    match (cas.iter().find(|ca| ca.used_by == 0), issuers) {
+    let unused = cas.iter().find(|ca| ca.authority.used_by == 0 && !ca.is_listed_node);
+    match (unused.map(|ca| &ca.authority), issuers) {
         (Some(Authority { name, .. }), _) => {
             let state =
                 format!("{all_trust} {count} CAs. {name} has issued none of their certificates");

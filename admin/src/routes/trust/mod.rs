@@ -42,8 +42,10 @@ impl Member {
     /// both certificates.
     fn may_trust_renewal(&self, fingerprint: &str, subject: &str, own: &TransportStats) -> bool {
         let number = own.ca_numbers.get(fingerprint);
-        let mut trusted = self.certificate.iter().flat_map(|it| &it.trusted_cas);
-        trusted.any(|(other, other_subject)| match number.zip(own.ca_numbers.get(other)) {
+        let is_ca = |fingerprint: &str| !own.pinned_anchors.contains(fingerprint);
+        let trusted = self.certificate.iter().flat_map(|it| &it.trusted_cas);
+        let mut candidates = trusted.filter(|(other, _)| is_ca(fingerprint) && is_ca(other));
+        candidates.any(|(other, other_subject)| match number.zip(own.ca_numbers.get(other)) {
             Some((number, other_number)) => number == other_number,
             None => may_be_same_subject(subject, other_subject),
         })
@@ -72,6 +74,8 @@ struct Tally {
     authority: Authority,
     /// Whether it is the nearest one in any member's chain.
     is_issuer: bool,
+    /// Whether it is a member's own certificate, which admits only that member, live or not.
+    is_listed_node: bool,
     /// The number of members that trust neither it nor a possible renewal of it.
     rejected_by: usize,
     /// The number of members that only trust a possible renewal of it.
@@ -120,7 +124,8 @@ fn summarize(members: &[Member], absent: &[Member], own: &TransportStats) -> Tru
         subjects.entry(fingerprint).or_insert(subject);
     }
 
-    let tally = |(fingerprint, subject): (&&str, &&str)| tally(fingerprint, subject, members, own);
+    let tally =
+        |(fingerprint, subject): (&&str, &&str)| tally(fingerprint, subject, members, absent, own);
     let mut tallies = Vec::from_iter(subjects.iter().map(tally));
     tallies.sort_by_key(|Tally { authority, is_issuer, .. }| {
         Reverse((authority.used_by, authority.trusted_by, *is_issuer))
@@ -144,7 +149,7 @@ fn summarize(members: &[Member], absent: &[Member], own: &TransportStats) -> Tru
         authorities: tallies.into_iter().map(|tally| tally.authority).collect(),
         expiring_cas: expiring_cas(members.iter().chain(absent), own),
         absent_nodes: absent.iter().map(|member| member.node_id.clone()).collect(),
-        nodes_to_update: to_update.map(|member| member.node_id.clone()).collect(),
+        nodes_to_update: Some(to_update.map(|member| member.node_id.clone()).collect()),
         level,
         advice,
     }
@@ -169,17 +174,25 @@ fn expiring_cas<'a>(
         };
         Some(ExpiringCa { name, not_after, issuer: issuer.to_owned() })
     };
-    BTreeSet::from_iter(members.filter_map(end)).into_iter().filter_map(expiring_ca).collect()
+    let ends = members.filter_map(end).filter(|(issuer, _)| !own.pinned_anchors.contains(*issuer));
+    BTreeSet::from_iter(ends).into_iter().filter_map(expiring_ca).collect()
 }
 
-/// Outside a rotation, all members trust and use the same issuer, and any CAs above it.
+/// Outside a rotation, all members trust and use the same issuer, and any CAs above it. Or they all
+/// trust each other's own certificates.
 fn is_rotating(tallies: &[Tally], total: usize) -> bool {
-    tallies
-        .iter()
-        .any(|Tally { authority, .. }| authority.trusted_by.min(authority.used_by) < total)
+    tallies.iter().any(|Tally { authority, is_listed_node, .. }| {
+        authority.trusted_by < total || (authority.used_by < total && !is_listed_node)
+    })
 }
 
-fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportStats) -> Tally {
+fn tally(
+    fingerprint: &str,
+    subject: &str,
+    members: &[Member],
+    absent: &[Member],
+    own: &TransportStats,
+) -> Tally {
     let mut authority = new_authority(fingerprint, subject);
     let name = |names: &mut Vec<String>, member: &Member| {
         if names.len() < MAX_NAMED {
@@ -208,8 +221,11 @@ fn tally(fingerprint: &str, subject: &str, members: &[Member], own: &TransportSt
         }
     }
 
-    let is_issuer = members.iter().any(|member| member.issuer() == Some(fingerprint));
-    Tally { authority, is_issuer, rejected_by, renewal_trusted_by }
+    let has_issued = |member: &Member| member.issuer() == Some(fingerprint);
+    let is_issuer = members.iter().any(has_issued);
+    let is_listed_node =
+        own.pinned_anchors.contains(fingerprint) && (is_issuer || absent.iter().any(has_issued));
+    Tally { authority, is_issuer, is_listed_node, rejected_by, renewal_trusted_by }
 }
 
 /// Members truncate subjects to different lengths, depending on how many CAs they announce.
@@ -269,6 +285,10 @@ mod tests {
     const REKEYED_CA: Ca = ("66:00:55", OLD_CA.1);
     /// An intermediate CA that [`OLD_CA`] has issued.
     const MIDDLE_CA: Ca = ("77:00:33", "CN=middle");
+    /// Self-signed certificates of nodes.
+    const NODE_A: Ca = ("A1", "CN=a");
+    const NODE_B: Ca = ("B1", "CN=b");
+    const RENEWED_NODE_B: Ca = ("B2", NODE_B.1);
     const OLD_SECRET: Ca = ("3F:2A:11", "CN=chitchat secret 1111111100000000");
     const NEW_SECRET: Ca = ("AA:01:22", "CN=chitchat secret 2222222200000000");
 
@@ -295,6 +315,10 @@ mod tests {
             usize::from_str_radix(&original.0.replace(':', ""), 16).expect("a fingerprint")
         };
         own.ca_numbers = members[0].iter().map(|ca| (ca.0.into(), number(*ca))).collect();
+        for ca in members[0].iter().filter(|ca| [NODE_A, NODE_B, RENEWED_NODE_B].contains(ca)) {
+            own.pinned_anchors.insert(ca.0.into());
+            own.ca_expiries.insert(ca.0.into(), SystemTime::UNIX_EPOCH);
+        }
         if members[0].contains(&MIDDLE_CA) && members[0].contains(&OLD_CA) {
             own.ca_ancestors.insert(MIDDLE_CA.0.into(), [OLD_CA.0.into()].into());
         }
@@ -360,7 +384,7 @@ mod tests {
         let needs_update = |live: &[Ca], absent: &[Ca]| {
             let trust = trust_with_absent(&[live], &[absent]);
             assert_eq!(trust.absent_nodes, ["node-1"]);
-            trust.nodes_to_update == ["node-1"]
+            trust.nodes_to_update.expect("a list") == ["node-1"]
         };
 
         for unchanged in [&[][..], &[old], &[middle, old], &[OLD_SECRET]] {
@@ -369,6 +393,27 @@ mod tests {
         assert!(needs_update(&[old, new], &[old]));
         assert!(needs_update(&[new, old], &[new, old]));
         assert!(needs_update(&[new], &[new, old]), "it has missed the last step");
+    }
+
+    #[test]
+    fn listed_nodes_are_no_rotation_even_if_one_of_them_is_absent() {
+        let [a, b, renewed] = [NODE_A, NODE_B, RENEWED_NODE_B];
+        assert_advice(&[&[a, b], &[b, a]], Level::Good, "the same 2 certificates of nodes");
+
+        let trust = trust_with_absent(&[&[a, b]], &[&[b, a]]);
+        assert!(trust.advice.ends_with("the same 2 certificates of nodes"), "{trust:?}");
+        assert_eq!((trust.nodes_to_update, trust.expiring_cas), (Some(vec![]), vec![]));
+
+        let trust = trust_with_absent(&[&[a, b, renewed]], &[&[b, a, renewed]]);
+        assert!(trust.advice.contains("b (B2) has issued none"), "{trust:?}");
+    }
+
+    #[test]
+    fn a_listed_node_is_rejected_by_those_that_lack_its_renewed_certificate() {
+        let [a, b, renewed] = [NODE_A, NODE_B, RENEWED_NODE_B];
+
+        assert_advice(&[&[renewed, a], &[a, b]], Level::Bad, "1 of 2 nodes reject");
+        assert_advice(&[&[a, b], &[renewed, a]], Level::Bad, "1 of 2 nodes reject");
     }
 
     #[test]
