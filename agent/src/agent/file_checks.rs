@@ -5,7 +5,6 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chitchat::__internal::{run_blocking, warn_if_hung};
@@ -31,8 +30,6 @@ pub(crate) struct FileChecks {
     pub(crate) in_effect: watch::Receiver<Arc<Config>>,
     pub(crate) tls: Option<TlsConfig>,
     pub(super) store: Option<Arc<Store>>,
-    /// Whether any check has found that no other user had the default state directory.
-    pub(super) was_default_available: Arc<AtomicBool>,
 }
 
 impl FileChecks {
@@ -76,7 +73,7 @@ impl FileChecks {
     pub(crate) fn check_state(&self) {
         let Some(store) = &self.store else { return };
         let config = Arc::clone(&self.in_effect.borrow());
-        let directory = self.directory_in_use(&config);
+        let directory = directory_in_use(&config, store);
         // Writes to the open database succeed even if a start could not open it.
         let fault = directory.and_then(|_| state::check_in_use(&config).err());
 
@@ -86,20 +83,17 @@ impl FileChecks {
         }
         set_file_fault(&self.admin, Files::State, fault);
     }
+}
 
-    /// An agent may well run without its default directory, if that is missing or has always
-    /// belonged to another user.
-    fn directory_in_use<'a>(&self, config: &'a Config) -> Option<&'a Path> {
-        let path = match &config.state_dir {
-            StateDir::Configured(path) => return Some(path),
-            StateDir::Default(path) => path.as_deref()?,
-            StateDir::Off => return None,
-        };
-
-        let owner = path.metadata().ok().map(|found| found.uid());
-        let is_available = owner.is_none_or(|owner| owner == geteuid().as_raw());
-        let was_available = self.was_default_available.fetch_or(is_available, Ordering::Relaxed);
-        (owner.is_some() && (is_available || was_available)).then_some(path)
+/// An agent may well run without its default directory, if that is missing or belongs to another user.
+fn directory_in_use<'a>(config: &'a Config, store: &Store) -> Option<&'a Path> {
+    match &config.state_dir {
+        StateDir::Configured(path) => Some(path),
+        StateDir::Default(path) => path.as_deref().filter(|path| {
+            let is_in_use = |owner| owner == geteuid().as_raw() || store.has_directory();
+            path.metadata().is_ok_and(|found| is_in_use(found.uid()))
+        }),
+        StateDir::Off => None,
     }
 }
 

@@ -133,7 +133,6 @@ pub(super) async fn run(
         in_effect: in_effect.subscribe(),
         tls: credentials.tls(),
         store,
-        was_default_available: Arc::default(),
     };
     tasks.spawn(file_checks.clone().run());
 

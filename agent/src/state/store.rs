@@ -111,6 +111,11 @@ impl Store {
         Contents::read(claim, lock(&self.disk).database.as_ref())
     }
 
+    /// Whether the agent holds the lock of its directory. This waits for a write in progress.
+    pub(crate) fn has_directory(&self) -> bool {
+        lock(&self.disk).directory.is_some()
+    }
+
     /// Finds out whether the directory can be written now, and updates the fault.
     pub(crate) fn probe(&self) -> io::Result<()> {
         let mut disk = lock(&self.disk);

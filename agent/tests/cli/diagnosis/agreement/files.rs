@@ -180,9 +180,9 @@ fn a_default_directory_in_use_has_one_fault_if_it_is_given_to_another_user() {
         let count = doctor.lines().filter(|it| it.split_whitespace().nth(1) == Some("state"));
         (count.count(), agent.get("/v1/condition").contains(r#""kind":"storage""#))
     };
-    assert_eq!(verdicts(), (0, false));
 
-    let found = [directory.join("state.db"), directory].map(|path| {
+    // The first change precedes all checks.
+    let found = [directory.clone(), directory.join("state.db")].map(|path| {
         let repair = Damage::OwnedByRoot.apply(path);
         let damaged = verdicts();
         repair();
