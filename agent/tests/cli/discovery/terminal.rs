@@ -36,6 +36,7 @@ impl Session {
             .env("PROGRAM", env!("CARGO_BIN_EXE_chitchat"))
             .env("SOCKET", agent.socket())
             .env("HANDLER", HANDLER)
+            .env("XDG_STATE_HOME", agent.socket().with_file_name("state"))
             .stdin(input);
         Some(Session { screen: Running::start(&mut command), keyboard })
     }

@@ -85,6 +85,8 @@ fn a_watch_without_descriptors_does_not_blame_its_command_line() {
         let script = format!("ulimit -n {limit}; exec \"$@\"");
         let mut watch = Command::new("sh");
         watch.args(["-c", &script, "sh", env!("CARGO_BIN_EXE_chitchat"), "watch", "--topic=t"]);
+        // If it could not open its default file, it would skip the broadcast.
+        watch.arg("--remember=/dev/null");
         watch.arg("--socket").arg(agent.socket()).args(["--exec", "sh", "-c", "kill $PPID"]);
         Some(run(&mut watch)).filter(|ended| ended.err.contains("cannot run \"sh\""))
     });
