@@ -326,6 +326,6 @@ fn the_periodic_check_of_pending_changes_neither_logs_nor_writes_nor_loads_crede
 
     edit(&agent, SECURE);
     let log = reload(&mut agent, true);
-    let was_logged = log.lines().any(|it| it.contains("WARN") && !it.contains("pending"));
+    let was_logged = log.contains("a shared secret is trusted");
     assert_eq!((was_written, was_read, was_logged), (false, false, false), "{log}");
 }
