@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat::ChitchatHandle;
-use chitchat_admin::api::{Level, NodeCondition, Problem, ProblemKind};
+use chitchat_admin::api::{Level, NodeCondition, ProblemKind};
 use chitchat_admin::{Access, Admin};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -101,12 +101,8 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
 
 fn status(condition: &NodeCondition, reload_error: Option<&str>) -> String {
     let ready = if condition.ready { "ready" } else { "not ready" };
-    let repeats_reload = |problem: &Problem| {
-        let texts = problem.details.as_deref().zip(reload_error);
-        problem.kind == ProblemKind::Configuration
-            && texts.is_some_and(|(own, error)| own.ends_with(error))
-    };
-    let problem = condition.problems.iter().find(|problem| !repeats_reload(problem));
+    // That problem lags behind reloads by seconds, and could contradict their outcome.
+    let problem = condition.problems.iter().find(|it| it.kind != ProblemKind::Configuration);
     let problem = problem.map(|problem| format!(": {problem}"));
     let reload = reload_error.map(|error| format!("; the last reload failed: {error}"));
     printable(&format!("{ready}{}{}", problem.unwrap_or_default(), reload.unwrap_or_default()))
