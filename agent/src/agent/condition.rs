@@ -102,7 +102,8 @@ fn log_changes(condition: &NodeCondition, logged: &BTreeSet<ProblemKind>) -> BTr
 fn status(condition: &NodeCondition, reload_error: Option<&str>) -> String {
     let ready = if condition.ready { "ready" } else { "not ready" };
     // That problem lags behind reloads by seconds, and could contradict their outcome.
-    let problem = condition.problems.iter().find(|it| it.kind != ProblemKind::Configuration);
+    let problem =
+        condition.problems.iter().find(|problem| problem.kind != ProblemKind::Configuration);
     let problem = problem.map(|problem| format!(": {problem}"));
     let reload = reload_error.map(|error| format!("; the last reload failed: {error}"));
     printable(&format!("{ready}{}{}", problem.unwrap_or_default(), reload.unwrap_or_default()))

@@ -93,8 +93,9 @@ impl ConfigSource {
         let last_check = || self.last_check.lock().unwrap_or_else(PoisonError::into_inner);
         let inputs = credential_inputs(new);
         let last = last_check().clone();
-        if let Some(last) = last.filter(|it| it.inputs == inputs && it.at.elapsed() < MAX_CHECK_AGE)
-        {
+        let is_current =
+            |check: &CredentialsCheck| check.inputs == inputs && check.at.elapsed() < MAX_CHECK_AGE;
+        if let Some(last) = last.filter(is_current) {
             return last.outcome;
         }
 

@@ -20,7 +20,8 @@ pub(super) fn advise(tallies: &[Tally], total: usize) -> (Level, String) {
         return (Level::Bad, format!("{problem}: add it to their {place}"));
     }
 
-    if let Some(renewed) = tallies.iter().find(|it| it.is_issuer && it.renewal_trusted_by > 0) {
+    let may_be_renewed = |tally: &&Tally| tally.is_issuer && tally.renewal_trusted_by > 0;
+    if let Some(renewed) = tallies.iter().find(may_be_renewed) {
         let (count, name) = (renewed.renewal_trusted_by, &renewed.authority.name);
         let advice = format!(
             "{count} of {total} nodes lack {name}, but trust a CA with the same name. If both have \

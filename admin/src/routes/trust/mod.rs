@@ -43,7 +43,7 @@ impl Member {
     fn may_trust_renewal(&self, fingerprint: &str, subject: &str, own: &TransportStats) -> bool {
         let number = own.ca_numbers.get(fingerprint);
         let is_ca = |fingerprint: &str| !own.pinned_anchors.contains(fingerprint);
-        let trusted = self.certificate.iter().flat_map(|it| &it.trusted_cas);
+        let trusted = self.certificate.iter().flat_map(|certificate| &certificate.trusted_cas);
         let mut candidates = trusted.filter(|(other, _)| is_ca(fingerprint) && is_ca(other));
         candidates.any(|(other, other_subject)| match number.zip(own.ca_numbers.get(other)) {
             Some((number, other_number)) => number == other_number,
@@ -133,7 +133,7 @@ fn summarize(members: &[Member], absent: &[Member], own: &TransportStats) -> Tru
 
     let is_rotating = is_rotating(&tallies, members.len());
     let has_missed_rotation = |member: &Member| {
-        let trusted = member.certificate.as_ref().map(|it| it.trusted_cas.keys());
+        let trusted = member.certificate.as_ref().map(|certificate| certificate.trusted_cas.keys());
         trusted.is_some_and(|trusted| !trusted.eq(subjects.keys()))
     };
     let to_update = absent.iter().filter(|member| is_rotating || has_missed_rotation(member));
