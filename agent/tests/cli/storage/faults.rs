@@ -44,7 +44,11 @@ fn the_files_of_another_node_are_set_aside_and_return_with_their_owner() {
         assert_eq!(clone.keys_of(node), json!({}));
         assert!(!clone.get("/v1/seeds").contains(peer.addr()));
         drop(clone);
-        assert_eq!(start(state, &[]).keys_of("a"), json!({"primary": "yes"}));
+
+        let mut owner = start(state, &[]);
+        assert_eq!(owner.keys_of("a"), json!({"primary": "yes"}));
+        // The files move back after the start. Until then, the next node has nothing to set aside.
+        owner.process.log_line("is in use again");
     }
 }
 
