@@ -1,7 +1,7 @@
 //! One version of a node's credentials: what it proves its identity with, and how it verifies
 //! peers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -12,6 +12,7 @@ use rustls::{ClientConfig, ServerConfig};
 use crate::error::TlsError;
 use crate::name::check::{Expected, NamedNode};
 use crate::name::san::SanTemplate;
+use crate::reload::ca_summary::CaSummary;
 use crate::reload::generation::Generation;
 use crate::reload::loaded::Loaded;
 use crate::settings::Settings;
@@ -19,7 +20,7 @@ use crate::time_text::Utc;
 use crate::verify::chain_error::to_identity;
 use crate::verify::identity::{IdentityError, PeerIdentity, PeerRole};
 use crate::verify::revocation::RevocationListInfo;
-use crate::verify::x509::{Validity, subject, unix_time};
+use crate::verify::x509::unix_time;
 
 /// The node to which the credentials belong.
 #[derive(Debug)]
@@ -217,43 +218,10 @@ impl Credentials {
     }
 }
 
-/// Returns the trusted CAs above each trusted intermediate CA, by fingerprint.
+/// Describes the CAs of these credentials.
 #[must_use]
-pub fn ca_ancestors(credentials: &Credentials) -> &BTreeMap<String, BTreeSet<String>> {
-    &credentials.generation.ancestors
-}
-
-/// Numbers the configured CAs, by fingerprint. The certificates of a CA that was renewed with its
-/// key and name get the same number.
-#[must_use]
-pub fn ca_numbers(credentials: &Credentials) -> BTreeMap<String, usize> {
-    let cas = &credentials.generation.trust.cas;
-    let number = |anchor| cas.anchors.iter().take_while(|other| *other != anchor).count();
-
-    let fingerprints = cas.anchor_infos.iter().map(|info| info.fingerprint.clone());
-    fingerprints.zip(cas.anchors.iter().map(number)).collect()
-}
-
-/// Returns the fingerprints of the trusted certificates that are no CAs, and only admit themselves.
-#[must_use]
-pub fn pinned_anchors(credentials: &Credentials) -> BTreeSet<String> {
-    let anchors = credentials.generation.trust.cas.anchor_infos.iter();
-    anchors.filter(|info| info.pinned.is_some()).map(|info| info.fingerprint.clone()).collect()
-}
-
-/// Returns when each configured CA expires, by fingerprint.
-#[must_use]
-pub fn ca_expiries(credentials: &Credentials) -> BTreeMap<String, SystemTime> {
-    let cas = credentials.generation.trust.cas.anchor_infos.iter();
-    cas.map(|ca| (ca.fingerprint.clone(), ca.validity.not_after)).collect()
-}
-
-/// Returns the subject of the intermediate CA with which this node's chain expires, if any.
-#[must_use]
-pub fn expiring_intermediate(credentials: &Credentials) -> Option<String> {
-    let end = credentials.not_after();
-    let mut intermediates = credentials.chain().iter().skip(1);
-    subject(intermediates.find(|ca| Validity::of(ca).is_some_and(|it| it.not_after == end))?)
+pub fn ca_summary(credentials: &Credentials) -> &CaSummary {
+    &credentials.generation.ca_summary
 }
 
 impl fmt::Debug for Credentials {

@@ -137,12 +137,11 @@ mod verify;
 pub mod __internal {
     pub use crate::builder::file_warnings;
     pub use crate::config::{check_files, unchanged_warning};
-    pub use crate::credentials::{
-        ca_ancestors, ca_expiries, ca_numbers, expiring_intermediate, pinned_anchors,
-    };
+    pub use crate::credentials::ca_summary;
     #[cfg(feature = "__fuzzing")]
     pub use crate::fuzzing::{claimed_san, named_node, uri_sans};
     pub use crate::read::read_certificates;
+    pub use crate::reload::ca_summary::CaSummary;
     pub use crate::reload::reminder::{has_only_ca_expired, is_limited_by_ca, renewal_margin};
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each reload creates a new `Generation`. It is unrelated to the generation in a node's id.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rustls::client::{ResolvesClientCert, Resumption};
@@ -11,6 +11,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier, version};
 
 use crate::error::TlsError;
+use crate::reload::ca_summary::CaSummary;
 use crate::reload::loaded::{Identity, Loaded, OwnCertificate};
 use crate::secret::DerivedCa;
 use crate::settings::Settings;
@@ -28,8 +29,7 @@ pub(crate) struct Generation {
     pub(crate) own: Arc<OwnCertificate>,
     /// Subjects of the trusted CAs, by fingerprint.
     pub(crate) trust_anchors: BTreeMap<String, String>,
-    /// See [`Loaded::ancestors`].
-    pub(crate) ancestors: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) ca_summary: CaSummary,
     resolver: Arc<SingleCertAndKey>,
     /// The base for each client configuration.
     client: ClientConfig,
@@ -89,9 +89,9 @@ impl Generation {
             epoch: loaded.epoch,
             leaf_epoch: loaded.leaf_epoch,
             trust,
+            ca_summary: CaSummary::new(loaded, &own),
             own,
             trust_anchors,
-            ancestors: loaded.ancestors.clone(),
             resolver,
             client,
             server,

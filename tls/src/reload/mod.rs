@@ -5,6 +5,7 @@
 //! `reminder` warns if credentials are not renewed in time.
 
 pub(crate) mod background;
+pub(crate) mod ca_summary;
 pub(crate) mod file_watch;
 pub(crate) mod generation;
 pub(crate) mod loaded;

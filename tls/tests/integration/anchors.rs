@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
-use chitchat_tls::__internal::ca_ancestors;
+use chitchat_tls::__internal::ca_summary;
 use chitchat_tls::{
     CaOptions, ClusterCa, NodeCertificate, NodeTls, PeerRole, RevocationList,
     RevocationListOptions, TlsConfig, TlsError, TlsMaterial,
@@ -379,7 +379,7 @@ fn an_intermediate_ca_depends_on_the_cas_above_it_and_on_only_one_certificate_of
     let us =
         config(&[&rack, &west, &root, &renewed, &other], &[]).bind("c", "us").unwrap().current();
 
-    let ancestors = ca_ancestors(&us);
+    let ancestors = &ca_summary(&us).ancestors;
     assert_eq!((ancestors.len(), ancestors[us.issuer().unwrap()].len()), (2, 2), "{ancestors:?}");
 }
 

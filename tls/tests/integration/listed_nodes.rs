@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chitchat_notary::NotaryError;
-use chitchat_tls::__internal::{ca_numbers, pinned_anchors};
+use chitchat_tls::__internal::ca_summary;
 use chitchat_tls::{NodeTls, TlsConfig, TlsMaterial, node_san};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -155,8 +155,9 @@ fn a_renewed_certificate_stands_in_for_the_old_one_only_if_it_is_a_ca() {
 
         let credentials = a.node(&own, &[&own, &new, &b.signed_by(&b)]).current();
 
-        assert_eq!(BTreeSet::from_iter(ca_numbers(&credentials).into_values()).len(), 2);
-        assert_eq!(pinned_anchors(&credentials).len(), pinned);
+        let cas = ca_summary(&credentials);
+        assert_eq!(BTreeSet::from_iter(cas.numbers.values()).len(), 2);
+        assert_eq!(cas.pinned.len(), pinned);
     }
 }
 
