@@ -140,7 +140,7 @@ fn check_files(path: &Path, wanted: Access) -> io::Result<()> {
         let allowed = unless_missing(access(&file, wanted).map_err(io::Error::from));
         allowed.map_err(|error| files::about(&file, &error))?;
     }
-    files::read_json::<serde_json::Value>(&path.join(owner::FILE)).map(drop)
+    owner::check_format(path)
 }
 
 fn read(path: &Path, config: &Config, inspection: &mut Inspection) -> io::Result<()> {

@@ -121,7 +121,7 @@ impl Directory {
         let handle = locked(File::open(&path)?)?;
 
         // A directory in a newer format must not get a lock file.
-        files::read_json::<serde_json::Value>(&path.join(owner::FILE))?;
+        owner::check_format(&path)?;
         let lock_file = open_lock_file(&path).ok().map(locked).transpose()?;
         Ok(Directory { path, handle, lock_file, unsynced: Vec::new() })
     }

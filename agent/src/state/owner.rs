@@ -137,6 +137,11 @@ impl Owner {
     }
 }
 
+/// Fails if the directory has a newer format, or the file that says so is unreadable.
+pub(super) fn check_format(folder: &Path) -> io::Result<()> {
+    files::read_json::<serde_json::Value>(&folder.join(FILE)).map(drop)
+}
+
 /// Whether a subdirectory is unreadable because of its user or its format, or is no directory.
 fn is_of_another_agent(error: &io::Error) -> bool {
     use ErrorKind::{NotADirectory, PermissionDenied, Unsupported};

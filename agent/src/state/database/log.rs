@@ -30,7 +30,11 @@ pub(super) fn header(file: &Path) -> io::Result<Vec<u8>> {
 
 /// Whether the log has neither commits nor former values.
 pub(super) fn is_empty(file: &Path) -> io::Result<bool> {
-    Ok(header(file)?.iter().all(|&byte| byte == 0))
+    Ok(is_erased(&header(file)?))
+}
+
+fn is_erased(header: &[u8]) -> bool {
+    header.iter().all(|&byte| byte == 0)
 }
 
 impl Database {
@@ -40,7 +44,7 @@ impl Database {
     /// Fails while another program reads, because all writes would have to wait for that.
     pub(super) fn checkpoint(&self) -> io::Result<()> {
         // The path may no longer name the file that SQLite writes.
-        if self.read_log(HEADER_LEN)?.iter().all(|&byte| byte == 0) {
+        if is_erased(&self.read_log(HEADER_LEN)?) {
             return Ok(());
         }
 
