@@ -129,7 +129,8 @@ impl Displays {
         self.converge(server, Expected { is_ready: true, problem: None, causes: &[] }).await;
         if let Some(browser) = &self.browser {
             browser.until("document.getElementById('headline').matches('.good')").await;
-            browser.until("document.querySelector('#timeline li')").await;
+            // The history can be empty, because discovering older members is no event.
+            browser.until("document.querySelector('#timeline li, #calm:not([hidden])')").await;
             let page: String = browser.run("return document.body.textContent.toLowerCase()").await;
             assert!(!page.contains(cause), "{cause}: {page}");
             browser.open("about:blank").await;
