@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use rustls::pki_types::CertificateDer;
+
 use crate::reload::loaded::{Loaded, OwnCertificate};
 use crate::verify::x509::{Validity, subject};
 
@@ -24,7 +26,8 @@ pub struct CaSummary {
 
 impl CaSummary {
     pub(crate) fn new(loaded: &Loaded, own: &OwnCertificate) -> CaSummary {
-        let (anchors, infos) = (&loaded.cas.anchors, &loaded.cas.anchor_infos);
+        let anchors = &loaded.cas.anchors;
+        let infos = &loaded.cas.anchor_infos;
         let fingerprints = || infos.iter().map(|info| info.fingerprint.clone());
         let number = |anchor| anchors.iter().take_while(|other| *other != anchor).count();
         let pinned = infos.iter().filter(|info| info.pinned.is_some());
@@ -40,7 +43,12 @@ impl CaSummary {
 }
 
 fn expiring_intermediate(own: &OwnCertificate) -> Option<String> {
-    let end = own.first_to_expire().not_after;
+    let chain_end = own.first_to_expire().not_after;
+    let expires_with_chain = |ca: &&CertificateDer<'_>| {
+        Validity::of(ca).is_some_and(|validity| validity.not_after == chain_end)
+    };
+
     let mut intermediates = own.certified.cert.iter().skip(1);
-    subject(intermediates.find(|ca| Validity::of(ca).is_some_and(|it| it.not_after == end))?)
+    let expiring = intermediates.find(expires_with_chain)?;
+    subject(expiring)
 }
